@@ -59,16 +59,19 @@ type Driver interface {
 	RoutingKey(key string) (name string, known bool)
 	FirstRun(hash any) bool
 	ForgetScript(hash any)
-	IsPaused(script any) bool
 
 	// Servers and connections.
 	ServerOf(key string) Server
 	Masters(ctx context.Context) ([]Driver, error)
 	ReloadSlots()
-	AskNewConnection(s Server, key string) (roundTrip time.Duration, err error)
 	Unreachable(key string) error
 	HasConnection(key string) bool
 	Closed(key string) bool
+
+	// Bad connections.
+	IsReadOnly(err error) bool
+	AskNewConnection(p Probe) (roundTrip time.Duration, err error)
+	Sweep(p Probe, timeout time.Duration, count func(int))
 }
 
 // A PubSub is a *redis.PubSub.
@@ -100,9 +103,8 @@ type adapter struct {
 	single  *redis.Client
 	cluster *redis.ClusterClient
 
-	scripts  sync.Map        // hashes of the scripts sent so far; see FirstRun
-	dials    throttle        // see Unreachable
-	readOnly readOnlyLimiter // used only for a single server
+	scripts sync.Map // hashes of the scripts sent so far; see FirstRun
+	dials   throttle // see Unreachable
 
 	hadOwnError atomic.Bool // a command has failed with what may be a hook's error; see mayRefuse
 
@@ -123,12 +125,10 @@ func (a *adapter) Subscribe(ctx context.Context, channel string) PubSub {
 func (a *adapter) Scan(
 	ctx context.Context, cursor uint64, match string, count int64,
 ) (keys []string, next uint64, err error) {
-	keys, next, err = a.client.Scan(ctx, cursor, match, count).Result()
-	if IsDisconnect(err) && a.single != nil {
-		if err = drain(ctx, a.single, MainPool); err == nil {
-			keys, next, err = a.client.Scan(ctx, cursor, match, count).Result()
-		}
-	}
+	err = a.pastClosed(a.ServerOf(match), func() (err error) {
+		keys, next, err = a.client.Scan(ctx, cursor, match, count).Result()
+		return err
+	})
 	if errors.Is(err, redis.ErrClosed) && !a.confirmsClosed(ctx, match) {
 		err = errConnClosed
 	}

@@ -1,8 +1,8 @@
 package driver
 
 import (
+	"cmp"
 	"context"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -10,9 +10,7 @@ import (
 // A Server is one of a client's servers. It is comparable. [poolOwner] documents the methods.
 type Server interface {
 	Pools() Pools
-	Dial(ctx context.Context) error
-	Drain(ctx context.Context, pool PoolKind) error
-	Sweep(timeout time.Duration, count func(int))
+	Dial(ctx context.Context)
 }
 
 // A poolOwner implements Server. Scripts are not sent through its client, which lacks the hooks of
@@ -31,14 +29,6 @@ const (
 	PipelinePool
 )
 
-// Other returns the pool that k is not.
-func (k PoolKind) Other() PoolKind {
-	if k == MainPool {
-		return PipelinePool
-	}
-	return MainPool
-}
-
 // Pools is the state of a server's two pools.
 type Pools struct{ Main, Pipeline Pool }
 
@@ -48,6 +38,7 @@ type Pool struct {
 	Open, Idle int
 	InUse      int    // by requests that have one, or are getting one
 	Discarded  uint32 // by go-redis, so far
+	dialed     uint32 // by commands that have found no idle one, so far
 }
 
 // Pools returns the state of the pools of s. It does not block.
@@ -61,10 +52,18 @@ func (s poolOwner) Pools() Pools {
 }
 
 func poolOf(stats *redis.PoolStats, size int) Pool {
+	open, idle := int(stats.TotalConns), int(stats.IdleConns)
 	return Pool{
-		Size: size, Open: int(stats.TotalConns), Idle: int(stats.IdleConns), InUse: inUse(stats),
-		Discarded: stats.StaleConns,
+		Size: size, Open: open, Idle: idle, InUse: open - idle + int(stats.PendingRequests),
+		Discarded: stats.StaleConns, dialed: stats.Misses,
 	}
+}
+
+func (p Pools) of(kind PoolKind) Pool {
+	if kind == MainPool {
+		return p.Main
+	}
+	return p.Pipeline
 }
 
 // IsFull reports whether the next request would have to wait for a connection of p.
@@ -72,3 +71,24 @@ func (p Pool) IsFull() bool { return p.InUse >= p.Size }
 
 // IsExhausted reports whether a command must be pipelined to avoid waiting for a connection.
 func (p Pools) IsExhausted() bool { return p.Pipeline.Size > 0 && p.Main.IsFull() }
+
+// poolSize returns how many connections the main pool may have in use.
+func poolSize(o *redis.Options) int {
+	if o.MaxActiveConns > 0 {
+		return min(o.PoolSize, o.MaxActiveConns)
+	}
+	return o.PoolSize
+}
+
+// pipelinePoolSize returns the size of the pool for pipelines, or 0 if there is none.
+func pipelinePoolSize(o *redis.Options) int {
+	return max(0, cmp.Or(o.PipelinePoolSize, redis.DefaultPipelinePoolSize))
+}
+
+// minIdle returns how many idle connections go-redis keeps in a pool.
+func minIdle(o *redis.Options, kind PoolKind) int {
+	if kind == PipelinePool {
+		return max(o.PipelineMinIdleConns, 0)
+	}
+	return max(o.MinIdleConns, 0)
+}

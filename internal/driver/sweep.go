@@ -3,113 +3,126 @@ package driver
 import (
 	"cmp"
 	"context"
-	"errors"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/warlock-go/warlock/internal/guard"
 )
-
-// This file has the commands that find silent connections. Package send says when.
 
 const (
-	// checkTimeout bounds the wait for a new connection. A pause should end before it does.
-	checkTimeout = 10 * time.Second
-
 	// SettleTime is how long goroutines that are ready get to run.
 	SettleTime = 10 * time.Millisecond
+
+	// sweepTime is how long the probes of a sweep get to take their connections.
+	sweepTime = 2 * SettleTime
+
+	// go-redis counts expired connections as idle, and would dial for each. So the probes start in
+	// waves that double up to maxWave, until a command has had to dial.
+	maxWave      = 32
+	waveInterval = 250 * time.Microsecond
 )
 
-// AskNewConnection connects to s, and returns how long an echo of key then takes. A PING would
-// not do, because it is answered by a proxy, and by a server that has paused only its writes.
+// A sweep sends a probe on each idle connection of a server. go-redis closes those that fail it.
+type sweep struct {
+	adapter *adapter
+	probe   Probe
+	timeout time.Duration
+	count   func(int)
+
+	starting sync.WaitGroup // the pools whose probes have not all started
+	probes   sync.WaitGroup
+}
+
+// Sweep sweeps the pools that may have the symptom of p. A probe fails after timeout, or if that is
+// 0, when a command of the program would. count gets each change in the number of probes in the
+// pool for pipelines.
 //
-// Only a PubSub dials while there are idle connections, and only its OnConnect can send a script.
-func (a *adapter) AskNewConnection(s Server, key string) (roundTrip time.Duration, err error) {
-	server := clientOf(s)
-	ask := func(ctx context.Context, conn *redis.Conn) error {
-		if err := onConnect(ctx, server, conn); err != nil {
-			return err
-		}
-		sent := time.Now()
-		c := echo(a.keyOnServer(key))
-		if err := conn.Process(ctx, c.build(ctx, naming{})); IsUnanswered(err) {
-			return err
-		}
-		roundTrip = time.Since(sent)
-		return errHangUp
+// Sweep returns when a command would no longer get a connection that has yet to be probed.
+func (a *adapter) Sweep(p Probe, timeout time.Duration, count func(int)) {
+	s := &sweep{adapter: a, probe: p, count: count}
+	s.timeout = cmp.Or(timeout, max(clientOf(p.Server).Options().ReadTimeout, 0), checkTimeout)
+	s.starting.Add(2)
+	go s.start(MainPool, ClosedPipeline)
+	go s.start(PipelinePool, ClosedMain)
+	s.starting.Wait()
+	ended := make(chan struct{})
+	if p.Symptom.IsClosed() { // those probes often fail at once
+		go func() {
+			s.probes.Wait()
+			close(ended)
+		}()
 	}
-	c, err := cloneForCheck(server, checkTimeout, func(o *redis.Options) { o.OnConnect = ask })
-	if err != nil {
-		return 0, err
+	select {
+	case <-time.After(sweepTime):
+	case <-ended:
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
-	defer cancel()
-	err = guard.Call(func() error { return connectOnce(ctx, c) })
-	if !errors.Is(err, errHangUp) {
-		return 0, cmp.Or(err, errNotAsked)
-	}
-	return roundTrip, nil
 }
 
-var errNotAsked = errors.New("a new connection has skipped OnConnect")
-
-// onConnect calls the program's OnConnect, if server has one.
-func onConnect(ctx context.Context, server *redis.Client, conn *redis.Conn) error {
-	prepare := server.Options().OnConnect
-	if prepare == nil {
-		return nil
+// start starts the probes for one pool, unless the symptom is one that spares it.
+func (s *sweep) start(kind PoolKind, spares Symptom) {
+	defer s.starting.Done()
+	if s.probe.Symptom == spares {
+		return
 	}
-	// go-redis closes the connection after an error, but not after a panic.
-	return guard.Call(func() error { return prepare(ctx, conn) })
+	server := s.probe.Server
+	before := server.Pools().of(kind)
+	for wave, left := 1, before.Idle; left > 0; wave = min(2*wave, maxWave) {
+		pool := server.Pools().of(kind)
+		if left = min(left, pool.Idle); pool.dialed != before.dialed {
+			return
+		}
+		if left <= wave+minIdle(clientOf(server).Options(), kind) {
+			wave = left // or go-redis's replacements would get some of the probes
+		}
+		for range wave {
+			s.probes.Go(func() { s.send(kind) })
+		}
+		if left -= wave; left > 0 {
+			time.Sleep(waveInterval)
+		}
+	}
 }
 
-// cloneForCheck returns a clone of server whose commands get one attempt with the given timeout,
-// and do not count for the program's Limiter.
-func cloneForCheck(
-	server *redis.Client, timeout time.Duration, change func(*redis.Options),
-) (*redis.Client, error) {
-	return clone(server, func(o *redis.Options) {
-		o.ReadTimeout = timeout
-		o.WriteTimeout = timeout
-		o.MaxRetries = 0
-		o.Limiter = nil
-		change(o)
+// send sends one probe.
+func (s *sweep) send(pool PoolKind) {
+	if pool == PipelinePool {
+		s.count(1)
+		defer s.count(-1)
+	}
+	ctx := context.Background()
+	cmd := ping(ctx)
+	if s.probe.Symptom == ReadOnly {
+		cmd = s.adapter.scriptOf(ctx, s.probe)
+	}
+	sendQuietly(ctx, clientOf(s.probe.Server), pool, cmd, func(o *redis.Options) {
+		o.ReadTimeout, o.WriteTimeout = s.timeout, s.timeout
+		o.Limiter = keepHealthy{starting: &s.starting}
 	})
 }
 
-// Sweep starts a PING on each idle connection to s. go-redis closes those that do not answer
-// within timeout. It passes count each change in the number of PINGs in the pool for pipelines.
-// It returns when the PINGs have had time to take their connections.
-func (s poolOwner) Sweep(timeout time.Duration, count func(int)) {
-	server := s.client
-	change := func(o *redis.Options) {
-		o.ReadTimeout, o.WriteTimeout = timeout, timeout
-		o.Limiter = keepHealthy{}
-	}
-	single, pipelined := pools(server)
-	for range single.IdleConns {
-		go ping(context.Background(), server, MainPool, change)
-	}
-	count(int(pipelined.IdleConns))
-	for range pipelined.IdleConns {
-		go func() {
-			defer count(-1)
-			_ = ping(context.Background(), server, PipelinePool, change) // go-redis acts on the error
-		}()
-	}
-	time.Sleep(2 * SettleTime)
-}
-
 // keepHealthy is a redis.Limiter that keeps a connection out of its pool for a moment after a
-// reply, so that no second PING gets it. Client.Conn would do that too, but it evicts the
+// reply, so that no second probe gets it. Client.Conn would do that too, but it evicts the
 // connection's entries from the program's client-side cache.
-type keepHealthy struct{}
+type keepHealthy struct{ starting *sync.WaitGroup }
 
 func (keepHealthy) Allow() error { return nil }
 
-func (keepHealthy) ReportResult(err error) {
-	if !IsUnanswered(err) {
+func (k keepHealthy) ReportResult(err error) {
+	if !failsProbe(err) {
+		k.starting.Wait()
 		time.Sleep(SettleTime)
 	}
+}
+
+// pastClosed calls send, which uses the main pool of server, and again if the connection was
+// closed. It is the rule of send/check.go for commands that are no scripts. server may be nil.
+func (a *adapter) pastClosed(server Server, send func() error) error {
+	err := send()
+	if server != nil && isDisconnect(err) {
+		if err = send(); isDisconnect(err) {
+			a.Sweep(Probe{Server: server, Symptom: ClosedMain}, 0, func(int) {})
+			err = send()
+		}
+	}
+	return err
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/busy"
-	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 )
 
 // A policy decides how often to call caller.acquire, and which error to return.
@@ -134,7 +134,7 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 	}
 	ctx := w.ctx
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > timeout {
-		limited := send.WithTimeout(ctx, timeout)
+		limited := lazyctx.WithTimeout(ctx, timeout)
 		defer limited.Stop()
 		ctx = limited
 	}

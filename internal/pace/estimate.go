@@ -11,7 +11,8 @@ type estimate struct {
 
 	// others is the part of the latency that our requests do not cause. It is what a request took
 	// when few had been in flight for three periods, and no more than any period's latency since. It
-	// may include the backlog of other lock clients, so it is halved while replies take twice as long.
+	// may include the backlog of other lock clients, so it is halved while replies take twice as
+	// long.
 	others time.Duration
 
 	periods     [8]period // the current one first

@@ -45,7 +45,8 @@ func (p *Pace) Admits(kind Kind, timeLeft time.Duration, taken int) bool {
 	case kind == Background:
 		return time.Duration(n)*e.recent().cost() <= e.slowAfter()
 	default:
-		return (n < fewRequests || e.fits(kind, timeLeft, n) || e.probes(n)) && p.RepliesWithin(timeLeft)
+		hasRoom := n < fewRequests || e.fits(kind, timeLeft, n) || e.probes(n)
+		return hasRoom && p.RepliesWithin(timeLeft)
 	}
 }
 

@@ -14,8 +14,7 @@ import (
 // either pool, or waits in its queue for the first one that is free. Meanwhile a PING dials.
 //
 // That may cost a round trip, so a request does its own dial if it has no connection to wait for.
-// So does one that has failed, because the idle connections may be as bad, and one whose script is
-// paused, because go-redis closes a connection after each READONLY.
+// So does one that has failed, because the idle connections may be as bad.
 
 const (
 	// A dial is quick if it takes no more round trips than TCP, TLS, a login and a PING need.
@@ -82,14 +81,14 @@ func (n *node) mustLeaveConnsLocked(state driver.Pool) bool {
 // pool. If dials fail quickly, go-redis lets a pipeline use the main pool, or r must report that.
 func (q *queue) mayDialLocked(r *request, other access) bool {
 	d := &q.node.dialing
-	hasFailed := r.disconnects > 0 || r.retries > 0 || len(r.lostFlights) > 0
+	hasFailed := r.breaks > 0 || r.retries > 0 || len(r.lostFlights) > 0
 	cannotWait := r.Lane == renewal && r.overdueAfter() < dialMemory // its lease is that short
 
 	// A slow server keeps connections busy for longer, and makes dials slow too.
 	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.Latency()
 	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
 	dialsFail := time.Since(d.failedAt).Abs() < dialMemory
-	return hasFailed || hasNoOther || dialsFail || q.node.client.IsPaused(r.Script)
+	return hasFailed || hasNoOther || dialsFail
 }
 
 // mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.
@@ -146,9 +145,10 @@ func (n *node) dial(quickUntil time.Time) {
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
 	defer cancel()
 	guard.Finally(func() error {
-		return n.server.Dial(ctx)
+		n.server.Dial(ctx)
+		return nil
 	}, func(error) {
-		pool := n.server.Pools().Pipeline // the error does not tell, because the PING may have spilled
+		pool := n.server.Pools().Pipeline // the PING may have used the main pool instead
 		n.client.mu.Lock()
 		defer n.client.mu.Unlock()
 		n.dialing.ahead--

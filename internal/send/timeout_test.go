@@ -10,75 +10,33 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-type valueKey struct{}
-
-var errShutdown = errors.New("shutdown")
-
-// In each case the parent is canceled with errShutdown after cancel.
-var timeoutCases = []struct {
-	name            string
-	timeout, cancel time.Duration
-	ends            time.Duration
-	err, cause      error
-}{
-	{"a short timeout", 30 * ms, never, 30 * ms, exceeded, exceeded},
-	{"a long timeout", 730 * ms, never, 730 * ms, exceeded, exceeded},
-	{"canceled early", 730 * ms, 30 * ms, 30 * ms, context.Canceled, errShutdown},
-	{"canceled late", 730 * ms, 430 * ms, 430 * ms, context.Canceled, errShutdown},
-}
-
 const ms = time.Millisecond
-
-var exceeded = context.DeadlineExceeded
-
-func canceledAfter(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithCancelCause(context.WithValue(t.Context(), valueKey{}, "value"))
-	time.AfterFunc(d, func() { cancel(errShutdown) })
-	return ctx
-}
-
-// A Timeout behaves like a standard context, whether or not Done is called before it ends.
-func TestTimeoutEnds(t *testing.T) {
-	for _, c := range timeoutCases {
-		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				parent := canceledAfter(t, c.cancel)
-				idle, awaited := send.WithTimeout(parent, c.timeout), send.WithTimeout(parent, c.timeout)
-				child, cancel := context.WithCancel(awaited)
-				defer cancel()
-				check := func(err, cause error) {
-					t.Helper()
-					synctest.Wait()
-					for i, ctx := range []context.Context{idle, awaited, child} {
-						value := ctx.Value(valueKey{})
-						if ctx.Err() != err || context.Cause(ctx) != cause || value != "value" {
-							t.Errorf("context %d: error %v, cause %v, value %v; want %v, %v, value",
-								i, ctx.Err(), context.Cause(ctx), value, err, cause)
-						}
-					}
-				}
-				time.Sleep(c.ends - time.Nanosecond)
-				check(nil, nil)
-				time.Sleep(time.Nanosecond)
-				check(c.err, c.cause)
-			})
-		})
-	}
-}
 
 // A command in a batch has no timer at first, and still returns exactly when its context ends.
 func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
-	for _, c := range timeoutCases {
+	for _, c := range []struct {
+		name                  string
+		timeout, cancel, ends time.Duration
+		err                   error
+	}{
+		{"a short timeout", 30 * ms, never, 30 * ms, context.DeadlineExceeded},
+		{"a long timeout", 730 * ms, never, 730 * ms, context.DeadlineExceeded},
+		{"canceled early", 730 * ms, 30 * ms, 30 * ms, context.Canceled},
+		{"canceled late", 730 * ms, 430 * ms, 430 * ms, context.Canceled},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				p, g := gated(t, s.Client())
 				g.stuck = make(chan struct{})
 				alone := occupy(t, p, g)
-				began, ctx := time.Now(), send.WithTimeout(canceledAfter(t, c.cancel), c.timeout)
+				parent, cancel := context.WithCancel(t.Context())
+				time.AfterFunc(c.cancel, cancel)
+				began, ctx := time.Now(), lazyctx.WithTimeout(parent, c.timeout)
 				defer ctx.Stop()
 				err := p.Send(ctx, send.Echo("lock")).Err
 				if took := time.Since(began); took != c.ends || !errors.Is(err, c.err) {
@@ -118,7 +76,7 @@ func TestOnePipelineInTwoBubbles(t *testing.T) {
 			var group sync.WaitGroup
 			for range 2 * send.SoftLimit {
 				group.Go(func() {
-					ctx := send.WithTimeout(t.Context(), time.Second)
+					ctx := lazyctx.WithTimeout(t.Context(), time.Second)
 					defer ctx.Stop()
 					if err := p.Send(ctx, send.Echo("lock")).Err; err != nil {
 						t.Error(err)

@@ -15,8 +15,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// trialInterval is how often a server that is read-only gets each script.
-const trialInterval = 100 * time.Millisecond
+// checkInterval is how often a client asks whether its server is still read-only.
+const checkInterval = 100 * time.Millisecond
 
 // However many calls a read-only server rejects, they cost a bounded number of connections.
 func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
@@ -50,7 +50,7 @@ func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
 	}
 }
 
-// Calls wait for the next trial, and share its outcome. Scripts that only read are not held back.
+// Calls wait for the next check, and share its outcome. Scripts that only read are not held back.
 func TestReadOnlyServerThatRecovers(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -76,22 +76,22 @@ func TestReadOnlyServerThatRecovers(t *testing.T) {
 		}
 		s.Link.DemoteForGood()
 		try := tryLockErr(mutexOf(client).TryLockContext)
-		mustMatch(t, returnsAfter(t.Context(), t, trialInterval, try), warlock.ErrUnavailable)
+		mustMatch(t, returnsAfter(t.Context(), t, 0, try), warlock.ErrUnavailable)
 		scripts.Store(0)
-		tryAll(warlock.ErrUnavailable, trialInterval)
-		if n := scripts.Load(); n > 2 { // the trial may be repeated
+		tryAll(warlock.ErrUnavailable, checkInterval)
+		if n := scripts.Load(); n != 0 {
 			t.Errorf("%d requests were sent", n)
 		}
 		s.Link.Promote()
 		locktest.Inspect(t, client, locktest.Key)
-		tryAll(nil, trialInterval)
+		tryAll(nil, checkInterval)
 		tryAll(nil, 0)
 	})
 }
 
-// Callers that give up before the next trial neither delay it nor hide the server's error.
+// Callers that give up before the next check neither delay it nor hide the server's error.
 func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
-	const patience = trialInterval / 3
+	const patience = checkInterval / 3
 	for name, newContext := range map[string]func(*testing.T, time.Duration) context.Context{
 		"deadline": deadlineIn, "canceled": canceledIn,
 	} {
@@ -102,7 +102,7 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 				s.Link.DemoteForGood()
 				promoted := time.Now().Add(time.Second)
 				time.AfterFunc(time.Second, s.Link.Promote)
-				for time.Since(promoted) <= trialInterval+patience {
+				for time.Since(promoted) <= checkInterval+patience {
 					err := mutexOf(client).Do(newContext(t, patience), noWork)
 					if err == nil {
 						return
@@ -115,7 +115,7 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 	}
 }
 
-// No request has noticed the recovery yet. Calls with little time do not wait for a trial.
+// No request has noticed the recovery yet. Calls with little time do not wait for a check.
 func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 	const roundTrip = 30 * time.Millisecond
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -126,7 +126,7 @@ func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 		s.Link.Promote()
 		takeConnections(t, client, 5)()
 		s.Link.SetDelay(roundTrip / 2)
-		time.Sleep(2 * trialInterval)
+		time.Sleep(2 * checkInterval)
 		var group sync.WaitGroup
 		for i := range 5 {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
@@ -158,7 +158,7 @@ func TestHurriedCallsAfterAFailover(t *testing.T) {
 		for i := range calls {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
 			group.Go(func() {
-				mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, trialInterval)), nil)
+				mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, checkInterval)), nil)
 				locktest.Unlock(t, m)
 			})
 		}
@@ -178,23 +178,23 @@ func TestHurriedCallsCauseNoReconnectStorm(t *testing.T) {
 		var dials atomic.Int64
 		client.AddHook(countDials(&dials))
 		for range bursts {
-			time.Sleep(3 * trialInterval)
+			time.Sleep(3 * checkInterval)
 			var group sync.WaitGroup
 			for i := range 50 {
 				try := tryLockErr(warlock.NewMutex(client, fmt.Sprint(i), staleTTL).TryLockContext)
 				group.Go(func() {
-					mustMatch(t, try(deadlineIn(t, trialInterval)), warlock.ErrUnavailable)
+					mustMatch(t, try(deadlineIn(t, checkInterval)), warlock.ErrUnavailable)
 				})
 			}
 			group.Wait()
 		}
-		if n := dials.Load(); n > 3*bursts { // a trial, and at most two extra requests
+		if n := dials.Load(); n > 3*bursts {
 			t.Errorf("%d dials for %d bursts", n, bursts)
 		}
 	})
 }
 
-// A call that is canceled while it waits for a trial does not fail one that shares its request.
+// A call that is canceled while it waits for a check does not fail one that shares its request.
 func TestCanceledCallOnARecoveredServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := mutexOf(s.Client())
@@ -203,8 +203,8 @@ func TestCanceledCallOnARecoveredServer(t *testing.T) {
 		s.Link.DemoteForGood()
 		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
 		s.Link.Promote()
-		first := goCall(canceledIn(t, trialInterval/2), m.LockContext)
-		time.Sleep(trialInterval / 4)
+		first := goCall(canceledIn(t, checkInterval/2), m.LockContext)
+		time.Sleep(checkInterval / 4)
 		mustMatch(t, try(t.Context()), nil)
 		mustMatch(t, <-first, context.Canceled)
 		locktest.Unlock(t, m)
@@ -230,7 +230,7 @@ func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
 			servers[1].Do("SET", locktest.Key, "another:1")
 			for range 10 {
 				began := time.Now()
-				if m.TryLock() || time.Since(began) > trialInterval/2 {
+				if m.TryLock() || time.Since(began) > checkInterval/2 {
 					t.Fatalf("TryLock has succeeded or waited: it took %v", time.Since(began))
 				}
 			}
@@ -238,7 +238,7 @@ func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
 	}
 }
 
-// Renewals that are due together share a trial, in every round after the first. None fails for an
+// Renewals that are due together share a check, in every round after the first. None fails for an
 // error that is older than itself, so a short lease still has its attempts.
 func TestLeasesOnAReadOnlyServer(t *testing.T) {
 	const leases, ttl = 50, 6 * time.Second
@@ -251,14 +251,15 @@ func TestLeasesOnAReadOnlyServer(t *testing.T) {
 			locktest.Lock(t, m)
 			defer locktest.Unlock(t, m)
 		}
-		time.Sleep(firstAttempt + trialInterval) // a first renewal loads the script
+		time.Sleep(firstAttempt + checkInterval) // a first renewal loads the script
 		s.Link.DemoteForGood()
 		time.Sleep(firstAttempt + attemptInterval/2)
 		redistest.FillPools(t, client, 0, 1) // one idle connection must not make them queue for it
-		renewals := countRenewals(client)
+		var dials atomic.Int64
+		client.AddHook(countDials(&dials))
 		time.Sleep(2 * attemptInterval)
-		if n := renewals.Load(); n > 8 { // two rounds, of two trials that may be repeated
-			t.Errorf("%d renewals were sent", n)
+		if n := dials.Load(); n > 8 { // two rounds, of a renewal, a PING and two checks
+			t.Errorf("%d dials", n)
 		}
 		s.Link.Promote()
 		time.Sleep(ttl)
@@ -318,12 +319,22 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
 		client := s.Client(locktest.NoRetries, manyConnections)
-		scripts := redistest.CountScripts(client)
+		var scripts atomic.Int64
+		client.AddHook(redistest.Counting(&scripts))
+		client.AddHook(redistest.Hook{
+			Pipeline: func(
+				ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+			) error {
+				if redistest.LockArgs(cmds[0]) != nil {
+					scripts.Add(1)
+				}
+				return next(ctx, cmds)
+			},
+		})
 		m := warlock.NewMutex(client, locktest.Key, staleTTL)
 		locktest.LockOnce(t, m)
 		fillPools(t, client, stalePool)
-		// The rejections close 1, 2, 5, 17, 65 and 10 connections, and then one is dialed.
-		for _, want := range []int64{7, 2} {
+		for _, want := range []int64{3, 2} { // twice, and once more after a sweep
 			s.Link.Demote()
 			scripts.Store(0)
 			if want == 2 { // new connections are read-only too
@@ -335,5 +346,26 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 				m.Unlock()
 			}
 		}
+	})
+}
+
+// The rejections were the server's, so calls need not wait for a sweep of the pool.
+func TestRecoveredServerCostsNoSweep(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(manyConnections)
+		m := mutexOf(client)
+		try := tryLockErr(m.TryLockContext)
+		locktest.LockOnce(t, m)
+		fillPools(t, client, stalePool)
+		s.Link.DemoteForGood()
+		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
+		s.Link.Promote()
+		before := client.PoolStats().Hits
+		mustMatch(t, try(t.Context()), nil)
+		if uses := client.PoolStats().Hits - before; uses > 1 {
+			t.Errorf("the call has used %d connections", uses)
+		}
+		locktest.Unlock(t, m)
 	})
 }

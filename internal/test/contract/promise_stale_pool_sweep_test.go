@@ -2,7 +2,7 @@ package contract_test
 
 import (
 	"context"
-	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,7 +14,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests cover the idle connections that are closed untested, once several have failed.
+// These tests cover the sweep, which tests all idle connections once several have failed.
 
 const distantTTL, distantRoundTrip = 5 * time.Second, 50 * time.Millisecond
 
@@ -49,19 +49,21 @@ func TestPromiseLeaseOutlivesADistantFormerMaster(t *testing.T) {
 	}
 }
 
+func isSweep(cmd redis.Cmder) bool { return cmd.Name() == "ping" || redistest.IsEcho(cmd) }
+
 // It takes a round trip to notice these faults, but not one for each connection. That holds behind
-// a hook that sends a copy of each PING, too.
+// a hook that sends a copy of each probe, too.
 func TestReleaseGetsPastADistantPool(t *testing.T) {
-	copyPings := redistest.Hook{
+	copyProbes := redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			if cmd.Name() == "ping" {
+			if isSweep(cmd) {
 				cmd = redis.NewCmd(ctx, cmd.Args()...)
 			}
 			return next(ctx, cmd)
 		},
 	}
-	for fault, roundTrips := range map[string]time.Duration{"demoted": 12, "reset": 14} {
-		for _, hook := range []redistest.Hook{{}, copyPings} {
+	for fault, roundTrips := range map[string]time.Duration{"demoted": 14, "reset": 8} {
+		for _, hook := range []redistest.Hook{{}, copyProbes} {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) { o.PoolSize = stalePool })
 				client.AddHook(hook)
@@ -76,9 +78,9 @@ func TestReleaseGetsPastADistantPool(t *testing.T) {
 	}
 }
 
-// go-redis dials a replacement for each connection that is taken, which the release then gets.
-// Closing more would only cost dials.
-func TestMinIdleConnsAreNotClosedOnSuspicion(t *testing.T) {
+// go-redis dials a replacement for each connection that is taken. The probes must not get those in
+// place of the stale ones.
+func TestSweepGetsPastMinIdleConns(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) {
@@ -86,16 +88,14 @@ func TestMinIdleConnsAreNotClosedOnSuspicion(t *testing.T) {
 		})
 		var failures atomic.Int64
 		client.AddHook(countErrors(&failures))
-		scripts := redistest.CountScripts(client)
 		closedBefore := client.PoolStats().StaleConns
 		s.Link.Demote()
 		locktest.Unlock(t, m)
 		if n := failures.Load(); n != 0 {
 			t.Errorf("the hook has seen %d commands without a reply", n)
 		}
-		closed, rejected := int64(client.PoolStats().StaleConns-closedBefore), scripts.Load()-1
-		if closed != rejected {
-			t.Errorf("%d rejections have closed %d connections", rejected, closed)
+		if closed := client.PoolStats().StaleConns - closedBefore; closed != stalePool {
+			t.Errorf("%d connections were closed, want %d", closed, stalePool)
 		}
 	})
 }
@@ -103,11 +103,11 @@ func TestMinIdleConnsAreNotClosedOnSuspicion(t *testing.T) {
 // holdWithExpiredPool is like holdWithDistantPools, but most connections have expired since a
 // burst. go-redis still counts them as idle, and dials when it gets to them.
 func holdWithExpiredPool(
-	t *testing.T, s *redistest.Server, onConnect func(context.Context, *redis.Conn) error,
+	t *testing.T, s *redistest.Server, size int, onConnect func(context.Context, *redis.Conn) error,
 ) (*warlock.Mutex, *redis.Client) {
 	const inUse, maxIdleTime = 10, time.Minute
 	m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) {
-		o.PoolSize, o.ConnMaxIdleTime, o.OnConnect = stalePool, maxIdleTime, onConnect
+		o.PoolSize, o.ConnMaxIdleTime, o.OnConnect = size, maxIdleTime, onConnect
 	})
 	for range 2 {
 		time.Sleep(maxIdleTime * 2 / 3)
@@ -116,84 +116,53 @@ func holdWithExpiredPool(
 	return m, client
 }
 
-// Closing on suspicion ends at the first dial, and keeps that connection. The release does not wait
-// for it if Redis is far away, and dials too.
-func TestClosingEndsAtExpiredConnections(t *testing.T) {
-	for _, c := range []struct {
-		fault           string
-		roundTrip       time.Duration
-		dials, failures int64
-	}{
-		{"demoted", time.Millisecond, 1, 0},
-		{"demoted", distantRoundTrip, 2, 0},
-		{"reset", time.Millisecond, 1, 1}, // the first release fails
-		{"reset", distantRoundTrip, 3, 1}, // and is overdue, so the pool is checked
-	} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			m, client := holdWithExpiredPool(t, s, nil)
-			s.Link.SetDelay(c.roundTrip / 2)
-			var dials, failures atomic.Int64
-			client.AddHook(countDials(&dials))
-			client.AddHook(countErrors(&failures))
-			staleFaults[c.fault](s.Link)
-			locktest.Unlock(t, m)
-			if dials.Load() != c.dials || failures.Load() != c.failures {
-				t.Errorf("got %d dials and %d failures, want %+v", dials.Load(), failures.Load(), c)
-			}
-		})
+// A sweep ends once a probe has had to dial. Of its waves, the fourth gets past the ten live
+// connections, with 15 probes in all.
+func TestSweepEndsAtExpiredConnections(t *testing.T) {
+	const size, limit = 640, 5 + 4 // the others are for the check and the release
+	for name, fault := range staleFaults {
+		for _, roundTrip := range []time.Duration{time.Millisecond, distantRoundTrip} {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				m, client := holdWithExpiredPool(t, s, size, nil)
+				s.Link.SetDelay(roundTrip / 2)
+				var dials atomic.Int64
+				client.AddHook(countDials(&dials))
+				fault(s.Link)
+				mustMatch(t, m.UnlockContext(t.Context()), nil)
+				if n := dials.Load(); n > limit {
+					t.Errorf("%s, %v away: %d dials, want at most %d", name, roundTrip, n, limit)
+				}
+			})
+		}
 	}
 }
 
-// The connection that is dialed in the course of closing others must not skip OnConnect.
-func TestClosingKeepsNoConnectionThatOnConnectRejects(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		var rejectNext atomic.Bool
-		m, client := holdWithExpiredPool(t, s, func(ctx context.Context, conn *redis.Conn) error {
-			if reply, err := conn.Ping(ctx).Result(); reply != "PONG" {
-				t.Errorf("the PING of OnConnect got %q, %v", reply, err)
-			}
-			if rejectNext.Swap(false) {
-				return errors.New("not prepared")
-			}
-			return nil
-		})
-		s.Link.SetDelay(time.Millisecond / 2)
-		var dials atomic.Int64
-		client.AddHook(countDials(&dials))
-		rejectNext.Store(true)
-		s.Link.Demote()
-		locktest.Unlock(t, m)
-		if n := dials.Load(); n != 2 {
-			t.Errorf("got %d dials, want 2", n)
-		}
-	})
-}
-
-// The last PING finds a connection that works.
+// A probe finds a connection that works.
 func TestHooksSeeTheReplyToAPing(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, client := holdWithExpiredPool(t, s, nil)
+		m, client := holdWithExpiredPool(t, s, stalePool, nil)
 		s.Link.SetDelay(time.Millisecond / 2)
-		var reply atomic.Value
+		var pongs atomic.Int64
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 				err := next(ctx, cmd)
-				if cmd.Name() == "ping" {
-					reply.Store(cmd.(*redis.StatusCmd).Val())
+				if ping, ok := cmd.(*redis.StatusCmd); ok && ping.Val() == "PONG" {
+					pongs.Add(1)
 				}
 				return err
 			},
 		})
-		s.Link.Demote()
+		s.Link.Reset()
 		locktest.Unlock(t, m)
-		if got := reply.Load(); got != "PONG" {
-			t.Errorf("the hook has seen %q, want PONG", got)
+		time.Sleep(time.Second)
+		if pongs.Load() == 0 {
+			t.Error("the hook has seen no PONG")
 		}
 	})
 }
 
-// Closing connections is only a shortcut. A release does not wait for it.
-func TestReleaseDoesNotWaitForClosing(t *testing.T) {
+// A sweep is only a shortcut. A release does not wait for probes that hang in a hook.
+func TestReleaseDoesNotWaitForProbes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) { o.PoolSize = 3 })
 		released := make(chan struct{})
@@ -206,19 +175,18 @@ func TestReleaseDoesNotWaitForClosing(t *testing.T) {
 				return next(ctx, cmd)
 			},
 		})
-		s.Link.Demote()
+		s.Link.Reset()
 		began := time.Now()
 		locktest.Unlock(t, m)
-		if n := time.Since(began) / distantRoundTrip; n != 9 { // three rejections, then a dial
+		if n := time.Since(began) / distantRoundTrip; n != 9 { // three resets, then a dial
 			t.Errorf("Unlock took %d round trips, want 9", n)
 		}
 	})
 }
 
-// Connections are closed on suspicion only in the pool that has stale ones, and in proportion.
-func TestFewStaleConnectionsCostFewHealthyOnes(t *testing.T) {
-	const stale, closed = 5, 8
-	for _, fault := range []string{"demoted", "reset"} {
+func TestPromiseSweepClosesOnlyStaleConnections(t *testing.T) {
+	const stale = 5
+	for _, fault := range []string{"demoted", "reset", "closed"} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Link.SetDelay(time.Millisecond)
 			client := s.Client(locktest.NoRetries, manyConnections)
@@ -227,11 +195,61 @@ func TestFewStaleConnectionsCostFewHealthyOnes(t *testing.T) {
 			fillPools(t, client, stalePool-stale)
 			release() // the pool is a stack
 			locktest.LockOnce(t, mutexOf(client))
+			time.Sleep(time.Second)
 			stats := client.PoolStats()
-			if stats.StaleConns != closed || stats.PipelineStats.StaleConns != 0 {
+			if stats.StaleConns != stale || stats.PipelineStats.StaleConns != 0 {
 				t.Errorf("%s: the pools have lost %d and %d connections, want %d and 0",
-					fault, stats.StaleConns, stats.PipelineStats.StaleConns, closed)
+					fault, stats.StaleConns, stats.PipelineStats.StaleConns, stale)
 			}
 		})
+	}
+}
+
+// Two connections are closed, and Redis pauses just as the others are probed. The program goes on
+// sending commands.
+func TestPromisePauseDuringASweepHarmsNothing(t *testing.T) {
+	const stale, pause = 2, 2500 * time.Millisecond
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(locktest.NoRetries, manyConnections)
+		release := takeConnections(t, client, stale)
+		s.Link.HangUp()
+		fillPools(t, client, stalePool-stale)
+		release() // the pool is a stack
+		var program sync.WaitGroup
+		client.AddHook(onFirstPing(func() {
+			s.Link.Freeze()
+			time.AfterFunc(pause, s.Link.Thaw)
+			for i := range stalePool {
+				program.Go(func() {
+					time.Sleep(time.Duration(i) * pause / stalePool)
+					mustMatch(t, client.Exists(t.Context(), "data").Err(), nil)
+				})
+			}
+		}))
+		began := time.Now()
+		locktest.LockOnce(t, mutexOf(client))
+		if took := time.Since(began); took < pause {
+			t.Fatalf("there was no sweep: the call took %v", took)
+		}
+		program.Wait()
+		if stats := client.PoolStats(); stats.StaleConns+stats.PipelineStats.StaleConns != stale {
+			t.Errorf("the pools have lost %d and %d connections, want %d in all",
+				stats.StaleConns, stats.PipelineStats.StaleConns, stale)
+		}
+	})
+}
+
+// onFirstPing returns a hook that calls f before the first PING.
+func onFirstPing(f func()) redistest.Hook {
+	var once sync.Once
+	return redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			if cmd.Name() == "ping" {
+				once.Do(f)
+			}
+			return next(ctx, cmd)
+		},
 	}
 }

@@ -1,4 +1,5 @@
-package send
+// Package lazyctx has contexts whose timers start only when they are needed.
+package lazyctx
 
 import (
 	"context"
@@ -26,7 +27,7 @@ func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, con
 
 // A Timeout is like a context from context.WithTimeout, but starts its timer and
 // registers with its parent only on the first call to Done. Most commands
-// never need that (see request.await), which saves a tenth of their CPU time.
+// never need that (see [Await]), which saves a tenth of their CPU time.
 type Timeout struct {
 	context.Context // the parent
 	deadline        time.Time
@@ -49,9 +50,9 @@ func WithTimeout(parent context.Context, d time.Duration) *Timeout {
 }
 
 // Detached returns a context that has the values of ctx, but ends only after d. The end of ctx
-// begins the period of [Timeout.Grace] instead. Send notices that while it waits, so a prompt reply
-// needs no other watch on ctx. Before any other wait, the caller must call Done. grace must be
-// positive.
+// begins the period of [Timeout.Grace] instead. Await notices that while it waits, so a prompt
+// reply needs no other watch on ctx. Before any other wait, the caller must call Done. grace must
+// be positive.
 func Detached(ctx context.Context, d, grace time.Duration) *Timeout {
 	t := WithTimeout(ctx, d)
 	t.grace = grace
@@ -93,4 +94,23 @@ func (t *Timeout) Err() error {
 		return nil
 	}
 	return t.start().ctx.Err()
+}
+
+// Await waits for done, and reports false if ctx ends first. tick is nil, or is closed within
+// interval. A Timeout needs no timer until then.
+func Await(ctx context.Context, done, tick <-chan struct{}, interval time.Duration) bool {
+	if t, ok := ctx.(*Timeout); ok && tick != nil && time.Until(t.deadline) > interval {
+		select {
+		case <-done:
+			return true
+		case <-t.Context.Done():
+		case <-tick:
+		}
+	}
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

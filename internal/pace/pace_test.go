@@ -1,0 +1,115 @@
+package pace
+
+import (
+	"testing"
+	"time"
+)
+
+// send/pace_test.go has the pace at work, against servers that are slow in various ways.
+
+const ms = time.Millisecond
+
+// A client feeds replies to a Pace.
+type client struct {
+	Pace
+	now time.Time
+}
+
+// newClient returns a client that knows that its server is a millisecond away.
+func newClient() *client {
+	c := &client{now: time.Unix(0, 0)}
+	c.replies(10, 1, ms)
+	return c
+}
+
+// replies has rounds of that many requests answered, each after latency.
+func (c *client) replies(rounds, requests int, latency time.Duration) {
+	for range rounds {
+		sent := c.now
+		c.now = c.now.Add(latency)
+		c.InFlight = requests
+		c.Resume(c.now, 0)
+		c.OnReply(c.now, Reply{Sent: sent, Requests: requests, Load: requests})
+		c.InFlight = 0
+	}
+}
+
+func (c *client) overload() { c.replies(2, 100, 500*ms) }
+
+func (c *client) stall() {
+	sent := c.now
+	c.now = c.now.Add(time.Second)
+	c.OnOverdue(c.now, sent)
+}
+
+// resume returns a step that ends a stall a second later, with that many requests queued.
+func resume(queued int) func(*client) {
+	return func(c *client) {
+		c.now = c.now.Add(time.Second)
+		c.Resume(c.now, queued)
+	}
+}
+
+// limit returns how many calls with timeLeft may be in flight, up to 10 000.
+func (c *client) limit(timeLeft time.Duration) (n int) {
+	for n < 10_000 && c.Admits(Call, timeLeft, n) {
+		n++
+	}
+	return n
+}
+
+// The numbers are those of the diagram in the package comment.
+func TestTransitions(t *testing.T) {
+	type steps []func(*client)
+	overload, stall := (*client).overload, (*client).stall
+	prompt := func(c *client) { c.replies(2, 100, ms) }
+	quiet := func(c *client) { c.replies(3, 1, 500*ms) }
+	idle := func(c *client) { c.OnArrival(c.now.Add(limitLifetime+ms), 0) }
+	for name, test := range map[string]struct {
+		steps steps
+		want  state
+	}{
+		"1: slow under load":        {steps{overload}, behind},
+		"not 1: prompt under load":  {steps{prompt}, free},
+		"not 1: slow without load":  {steps{quiet, overload}, free},
+		"2: prompt again":           {steps{overload, prompt}, free},
+		"2: quiet":                  {steps{overload, quiet}, free},
+		"3: from free":              {steps{stall}, stalled},
+		"3: from behind":            {steps{overload, stall}, stalledBehind},
+		"4: to free":                {steps{stall, resume(stalledRequests)}, free},
+		"4: to behind":              {steps{overload, stall, resume(0)}, behind},
+		"5: requests have piled up": {steps{stall, resume(stalledRequests + 1)}, behind},
+		"idle":                      {steps{overload, idle}, free},
+	} {
+		c := newClient()
+		for _, step := range test.steps {
+			step(c)
+		}
+		if c.state != test.want {
+			t.Errorf("%s: the state is %d, want %d", name, c.state, test.want)
+		}
+	}
+}
+
+// Each request has cost 5 ms.
+func TestLimitFollowsTheCallersTime(t *testing.T) {
+	c := newClient()
+	c.overload()
+	for timeLeft, want := range map[time.Duration]int{
+		400 * ms:    0,   // the reply would be too late
+		time.Second: 101, // half of it
+		time.Hour:   141, // maxOwnDelay
+	} {
+		if got := c.limit(timeLeft); got != want {
+			t.Errorf("with %v left, the limit is %d, want %d", timeLeft, got, want)
+		}
+	}
+}
+
+func TestFewRequestsGoDuringAStall(t *testing.T) {
+	c := newClient()
+	c.stall()
+	if got := c.limit(time.Hour); got != stalledRequests {
+		t.Errorf("the limit is %d, want %d", got, stalledRequests)
+	}
+}

@@ -1,0 +1,143 @@
+package send
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/driver"
+)
+
+// This file finds silent connections for check.go. A reply is far more often late because Redis has
+// paused. So a flight is lost only if a new connection has run a script while it had no reply.
+
+// defaultOverdueAfter is how long a reply may take before the pool is checked.
+const defaultOverdueAfter = 500 * time.Millisecond
+
+// While the server is behind, a reply may take up to maxBacklogTime longer.
+const maxBacklogTime = time.Second
+
+// Redis reads 16 kB from each connection in turn, which is about this many requests.
+const requestsPerRead = 32
+
+// maxFlightTime ends the context of a flight, in case a hook or the client waits for that.
+const maxFlightTime = driver.TopologyTimeout
+
+// A call for a short lease is overdue after a sixth of the TTL, and may start a check that
+// often. After hurriedChecks of those, its lease is over.
+const hurriedChecks = 6
+
+// A failure is a flight that has lost its connection, and was not resent for that.
+type failure struct{ sent, at time.Time }
+
+// overdueAfter returns how long r's reply may take, unless the server is known to be slow.
+func (r *request) overdueAfter() time.Duration {
+	return min(cmp.Or(r.OverdueAfter, defaultOverdueAfter), defaultOverdueAfter)
+}
+
+// untilOverdueLocked returns how much longer the reply to f may take. A copy gets twice as long.
+func (f *flight) untilOverdueLocked() time.Duration {
+	limit := defaultOverdueAfter << maxLosses
+	for _, r := range f.requests {
+		limit = min(limit, r.overdueAfter()<<len(r.lostFlights))
+	}
+	if w := f.requests[0].ReplicaWait; w != nil {
+		limit += combinedWait(f.requests).Timeout
+	}
+	if p := &f.queue.pace; p.IsBehind() && !p.IsStalled() {
+		limit += min(2*p.Latency(), maxBacklogTime)
+	}
+	return limit - time.Since(f.sent)
+}
+
+// watchLocked has the pools checked for the overdue flights, and gives up on those whose
+// connections must be dead. It returns when to look again.
+func (n *node) watchLocked() (next time.Duration) {
+	next = tickInterval
+	var again []*request
+	for _, f := range n.flights {
+		if time.Since(f.sent) > maxFlightTime {
+			f.cancel()
+		}
+		switch left := f.untilOverdueLocked(); {
+		case f.lost || n.server == nil:
+		case left > 0:
+			next = min(next, left)
+		case f.sent.Before(n.checks[driver.Silent].cleanAt) || n.client.ServerOf(f.key()) != n.server:
+			again = append(again, f.loseLocked()...)
+		default:
+			if f.found != mustDial { // a slow dial says nothing about the server
+				f.queue.pace.OnOverdue(time.Now(), f.sent)
+			}
+			next = min(next, n.checkOverdueLocked(f))
+		}
+	}
+	n.client.requeueLocked(again)
+	return next
+}
+
+// suspectLocked has the pools checked for f, which has lost its connection. It counts as overdue
+// for another maxCheckInterval. The client's timeout may be too short for a check, and would
+// otherwise use up a lease's attempts on one connection each.
+func (n *node) suspectLocked(f *flight) {
+	if time.Since(n.failure.at).Abs() >= maxCheckInterval {
+		n.failure = failure{sent: f.sent, at: time.Now()}
+	}
+	n.checkOverdueLocked(f)
+}
+
+// checkOverdueLocked starts a check for f if one is due, and returns when the next is.
+func (n *node) checkOverdueLocked(f *flight) (next time.Duration) {
+	interval := maxCheckInterval
+	after := f.requests[0].overdueAfter() // renewals come first
+	if after < defaultOverdueAfter && time.Since(f.sent) < hurriedChecks*after {
+		interval = max(after, minCheckInterval)
+	}
+	return n.checkIfDueLocked(driver.Silent, f.key(), interval)
+}
+
+// isStillSilentLocked reports whether a flight from before started still has no reply, and no other
+// check has acted on that. roundTrip is that of the check.
+func (n *node) isStillSilentLocked(started time.Time, roundTrip time.Duration) bool {
+	sweptAt := n.checks[driver.Silent].sweptAt
+	counts := func(sent time.Time) bool { return sent.Before(started) && !sent.Before(sweptAt) }
+	if time.Since(n.failure.at) < maxCheckInterval && counts(n.failure.sent) {
+		return true
+	}
+	return slices.ContainsFunc(n.flights, func(f *flight) bool {
+		// A busy server has read the check in one turn, and needs several for a batch.
+		turn := max(0, roundTrip-f.queue.pace.Base())
+		extra := turn * time.Duration(len(f.requests)/requestsPerRead)
+		return !f.lost && counts(f.sent) && f.untilOverdueLocked()+extra <= 0
+	})
+}
+
+// maxLosses bounds the copies of a request that hangs. It then waits for the last one.
+const maxLosses = 2
+
+// loseLocked gives up on the connection of f, and returns the requests to queue again.
+func (f *flight) loseLocked() (again []*request) {
+	f.lost = true
+	f.countLocked(-1)
+	f.queue.node.connections.lost++
+	f.queue.pace.Resume(time.Now(), f.queue.ordinaryLocked())
+	for _, r := range f.requests {
+		if r.flight == f && len(r.lostFlights) < maxLosses {
+			r.lostFlights = append(r.lostFlights, f)
+			r.repeated = true
+			r.alone = r.alone || f.isSingle()
+			again = append(again, r)
+		}
+	}
+	return again
+}
+
+// onCopyFinishedLocked stops the lost flight f once nobody needs its replies. It may still be in a
+// hook, or waiting for a connection. One that go-redis retries ends with its request's context
+// instead: a late repeat does no harm, whereas hooks would see the cancellation as an error.
+func (f *flight) onCopyFinishedLocked() {
+	isNeeded := slices.ContainsFunc(f.requests, func(r *request) bool { return !r.finished })
+	if !isNeeded && !f.isRetriedByClient() {
+		f.cancel()
+	}
+}
