@@ -37,7 +37,7 @@ type Pool struct {
 	Size       int // how many may be in use; 0 if there is no such pool
 	Open, Idle int
 	InUse      int    // by requests that have one, or are getting one
-	Discarded  uint32 // by go-redis, so far
+	discarded  uint32 // by go-redis, so far
 	dialed     uint32 // by commands that have found no idle one, so far
 }
 
@@ -55,7 +55,7 @@ func poolOf(stats *redis.PoolStats, size int) Pool {
 	open, idle := int(stats.TotalConns), int(stats.IdleConns)
 	return Pool{
 		Size: size, Open: open, Idle: idle, InUse: open - idle + int(stats.PendingRequests),
-		Discarded: stats.StaleConns, dialed: stats.Misses,
+		discarded: stats.StaleConns, dialed: stats.Misses,
 	}
 }
 

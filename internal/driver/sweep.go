@@ -41,12 +41,17 @@ type sweep struct {
 func (a *adapter) Sweep(p Probe, timeout time.Duration, count func(int)) {
 	s := &sweep{adapter: a, probe: p, count: count}
 	s.timeout = cmp.Or(timeout, max(clientOf(p.Server).Options().ReadTimeout, 0), checkTimeout)
-	s.starting.Add(2)
-	go s.start(MainPool, ClosedPipeline)
-	go s.start(PipelinePool, ClosedMain)
+	s.starting.Add(1) // until both have been added
+	if p.Symptom != ClosedPipeline {
+		s.starting.Go(func() { s.start(MainPool) })
+	}
+	if p.Symptom != ClosedMain {
+		s.starting.Go(func() { s.start(PipelinePool) })
+	}
+	s.starting.Done()
 	s.starting.Wait()
 	ended := make(chan struct{})
-	if p.Symptom.IsClosed() { // those probes often fail at once
+	if p.Symptom != Silent { // those probes often fail at once
 		go func() {
 			s.probes.Wait()
 			close(ended)
@@ -58,12 +63,8 @@ func (a *adapter) Sweep(p Probe, timeout time.Duration, count func(int)) {
 	}
 }
 
-// start starts the probes for one pool, unless the symptom is one that spares it.
-func (s *sweep) start(kind PoolKind, spares Symptom) {
-	defer s.starting.Done()
-	if s.probe.Symptom == spares {
-		return
-	}
+// start starts the probes for one pool.
+func (s *sweep) start(kind PoolKind) {
 	server := s.probe.Server
 	before := server.Pools().of(kind)
 	for wave, left := 1, before.Idle; left > 0; wave = min(2*wave, maxWave) {
@@ -115,7 +116,7 @@ func (k keepHealthy) ReportResult(err error) {
 }
 
 // pastClosed calls send, which uses the main pool of server, and again if the connection was
-// closed. It is the rule of send/check.go for commands that are no scripts. server may be nil.
+// closed. It is the rule of send/sweep.go for commands that are no scripts. server may be nil.
 func (a *adapter) pastClosed(server Server, send func() error) error {
 	err := send()
 	if server != nil && isDisconnect(err) {

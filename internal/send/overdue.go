@@ -8,8 +8,9 @@ import (
 	"github.com/warlock-go/warlock/internal/driver"
 )
 
-// This file finds silent connections for check.go. A reply is far more often late because Redis has
-// paused. So a flight is lost only if a new connection has run a script while it had no reply.
+// This file finds silent connections for sweep.go. A reply is far more often late because Redis has
+// paused. So a node first checks whether a new connection runs a script while the flight still has
+// no reply. Only then is the pool swept, and the flight lost.
 
 // defaultOverdueAfter is how long a reply may take before the pool is checked.
 const defaultOverdueAfter = 500 * time.Millisecond
@@ -23,12 +24,29 @@ const requestsPerRead = 32
 // maxFlightTime ends the context of a flight, in case a hook or the client waits for that.
 const maxFlightTime = driver.TopologyTimeout
 
-// A call for a short lease is overdue after a sixth of the TTL, and may start a check that
-// often. After hurriedChecks of those, its lease is over.
-const hurriedChecks = 6
+// These bound the time between two checks of a server.
+const (
+	minCheckInterval = 100 * time.Millisecond
+	maxCheckInterval = time.Second
+)
 
-// A failure is a flight that has lost its connection, and was not resent for that.
-type failure struct{ sent, at time.Time }
+// A call for a short lease is overdue after a sixth of the TTL, and may start a check that
+// often. After earlyChecks of those, its lease is over.
+const earlyChecks = 6
+
+// After a check, a connection must answer within probeRoundTrips round trips, or minProbeTimeout.
+const (
+	probeRoundTrips = 4
+	minProbeTimeout = 200 * time.Millisecond
+)
+
+// A silence is what a node knows about whether its connections are silent.
+type silence struct {
+	checkedAt time.Time // when the last check began
+	sweptAt   time.Time // when the last sweep began
+
+	failedSent, failedAt time.Time // see suspectLocked
+}
 
 // overdueAfter returns how long r's reply may take, unless the server is known to be slow.
 func (r *request) overdueAfter() time.Duration {
@@ -63,13 +81,13 @@ func (n *node) watchLocked() (next time.Duration) {
 		case f.lost || n.server == nil:
 		case left > 0:
 			next = min(next, left)
-		case f.sent.Before(n.checks[driver.Silent].cleanAt) || n.client.ServerOf(f.key()) != n.server:
+		case f.sent.Before(n.sweeps[driver.Silent].cleanAt) || n.client.ServerOf(f.key()) != n.server:
 			again = append(again, f.loseLocked()...)
 		default:
 			if f.found != mustDial { // a slow dial says nothing about the server
 				f.queue.pace.OnOverdue(time.Now(), f.sent)
 			}
-			next = min(next, n.checkOverdueLocked(f))
+			next = min(next, n.checkIfDueLocked(f))
 		}
 	}
 	n.client.requeueLocked(again)
@@ -80,36 +98,63 @@ func (n *node) watchLocked() (next time.Duration) {
 // for another maxCheckInterval. The client's timeout may be too short for a check, and would
 // otherwise use up a lease's attempts on one connection each.
 func (n *node) suspectLocked(f *flight) {
-	if time.Since(n.failure.at).Abs() >= maxCheckInterval {
-		n.failure = failure{sent: f.sent, at: time.Now()}
+	if time.Since(n.silence.failedAt).Abs() >= maxCheckInterval {
+		n.silence.failedSent, n.silence.failedAt = f.sent, time.Now()
 	}
-	n.checkOverdueLocked(f)
+	n.checkIfDueLocked(f)
 }
 
-// checkOverdueLocked starts a check for f if one is due, and returns when the next is.
-func (n *node) checkOverdueLocked(f *flight) (next time.Duration) {
+// checkIfDueLocked starts a check for f if one is due, and returns when the next is. Checks may
+// overlap, because a new connection can hang too.
+func (n *node) checkIfDueLocked(f *flight) (next time.Duration) {
 	interval := maxCheckInterval
 	after := f.requests[0].overdueAfter() // renewals come first
-	if after < defaultOverdueAfter && time.Since(f.sent) < hurriedChecks*after {
+	if after < defaultOverdueAfter && time.Since(f.sent) < earlyChecks*after {
 		interval = max(after, minCheckInterval)
 	}
-	return n.checkIfDueLocked(driver.Silent, f.key(), interval)
+	since := time.Since(n.silence.checkedAt) // negative in a later synctest bubble
+	if since >= 0 && since < interval {
+		return interval - since
+	}
+	n.silence.checkedAt = time.Now()
+	go n.check(driver.Probe{Server: n.server, Symptom: driver.Silent, Key: f.key()}, time.Now())
+	return interval
 }
 
-// isStillSilentLocked reports whether a flight from before started still has no reply, and no other
-// check has acted on that. roundTrip is that of the check.
-func (n *node) isStillSilentLocked(started time.Time, roundTrip time.Duration) bool {
-	sweptAt := n.checks[driver.Silent].sweptAt
-	counts := func(sent time.Time) bool { return sent.Before(started) && !sent.Before(sweptAt) }
-	if time.Since(n.failure.at) < maxCheckInterval && counts(n.failure.sent) {
-		return true
+// check performs the check that began at started.
+func (n *node) check(p driver.Probe, started time.Time) {
+	n.client.ReloadSlots()
+	if pools := n.server.Pools(); pools.Main.IsFull() && pools.Pipeline.IsFull() {
+		return // the flights may only be waiting for a connection
 	}
-	return slices.ContainsFunc(n.flights, func(f *flight) bool {
+	roundTrip, err := n.client.AskNewConnection(p)
+	if err != nil {
+		return
+	}
+	time.Sleep(max(roundTrip, driver.SettleTime)) // after a pause, all replies arrive at once
+	if now := time.Now(); n.claimSweep(started, roundTrip) {
+		n.sweep(p, max(probeRoundTrips*roundTrip, minProbeTimeout), now)
+	}
+}
+
+// claimSweep reports whether a flight from before started still has no reply, and no other check
+// has acted on that. roundTrip is that of the check.
+func (n *node) claimSweep(started time.Time, roundTrip time.Duration) (isSilent bool) {
+	n.client.mu.Lock()
+	defer n.client.mu.Unlock()
+	s := &n.silence
+	counts := func(sent time.Time) bool { return sent.Before(started) && !sent.Before(s.sweptAt) }
+	isSilent = time.Since(s.failedAt) < maxCheckInterval && counts(s.failedSent)
+	for _, f := range n.flights {
 		// A busy server has read the check in one turn, and needs several for a batch.
 		turn := max(0, roundTrip-f.queue.pace.Base())
 		extra := turn * time.Duration(len(f.requests)/requestsPerRead)
-		return !f.lost && counts(f.sent) && f.untilOverdueLocked()+extra <= 0
-	})
+		isSilent = isSilent || !f.lost && counts(f.sent) && f.untilOverdueLocked()+extra <= 0
+	}
+	if isSilent {
+		s.sweptAt = time.Now()
+	}
+	return isSilent
 }
 
 // maxLosses bounds the copies of a request that hangs. It then waits for the last one.

@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -116,7 +117,7 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 }
 
 // No request has noticed the recovery yet. Calls with little time do not wait for a check.
-func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
+func TestShortCallsAfterAQuietRecovery(t *testing.T) {
 	const roundTrip = 30 * time.Millisecond
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -138,7 +139,7 @@ func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 
 // The program has filled its pool with connections to the read-only server, and then the name moves
 // to a master. Each call with little time gets past one of them.
-func TestHurriedCallsAfterAFailover(t *testing.T) {
+func TestShortCallsAfterAFailover(t *testing.T) {
 	const calls = 10
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -167,7 +168,7 @@ func TestHurriedCallsAfterAFailover(t *testing.T) {
 }
 
 // Calls with little time arrive in bursts, each after the last rejection has become old.
-func TestHurriedCallsCauseNoReconnectStorm(t *testing.T) {
+func TestShortCallsCauseNoReconnectStorm(t *testing.T) {
 	const bursts = 8
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
@@ -314,7 +315,8 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	})
 }
 
-// Idle connections in a pool that a command does not use are no reason to repeat it.
+// However many connections are read-only, a request is sent twice, and once more after a sweep.
+// It is not repeated after a new connection has rejected it.
 func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
@@ -334,14 +336,16 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, staleTTL)
 		locktest.LockOnce(t, m)
 		fillPools(t, client, stalePool)
-		for _, want := range []int64{3, 2} { // twice, and once more after a sweep
-			s.Link.Demote()
+		for _, c := range []struct {
+			demote func()
+			want   int64
+			locks  bool
+		}{{s.Link.Demote, 3, true}, {s.Link.DemoteForGood, 2, false}} {
+			time.Sleep(time.Second)
+			c.demote()
 			scripts.Store(0)
-			if want == 2 { // new connections are read-only too
-				s.Link.DemoteForGood()
-			}
-			if locked, _ := m.TryLockContext(t.Context()); scripts.Load() != want || locked != (want > 2) {
-				t.Errorf("TryLock = %v after %d requests, want %d", locked, scripts.Load(), want)
+			if locked := m.TryLock(); scripts.Load() != c.want || locked != c.locks {
+				t.Errorf("TryLock = %v after %d requests, want %d", locked, scripts.Load(), c.want)
 			} else if locked {
 				m.Unlock()
 			}
@@ -367,5 +371,147 @@ func TestRecoveredServerCostsNoSweep(t *testing.T) {
 			t.Errorf("the call has used %d connections", uses)
 		}
 		locktest.Unlock(t, m)
+	})
+}
+
+// tryFreeKeys tries n new locks at once, and returns how many have failed.
+func tryFreeKeys(t *testing.T, client *redis.Client, n int, patience time.Duration) int64 {
+	var failed atomic.Int64
+	var group sync.WaitGroup
+	for i := range n {
+		m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
+		group.Go(func() {
+			if locked, _ := m.TryLockContext(deadlineIn(t, patience)); locked {
+				m.Unlock()
+			} else {
+				failed.Add(1)
+			}
+		})
+	}
+	group.Wait()
+	return failed.Load()
+}
+
+// Once a write has succeeded, a burst no longer waits for a new connection to answer.
+func TestBurstAfterAReadOnlyServerHasRecovered(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(10 * time.Millisecond)
+		client := s.Client(manyConnections)
+		locktest.LockOnce(t, mutexOf(client))
+		s.Link.DemoteForGood()
+		mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		s.Link.Promote()
+		time.Sleep(time.Second)
+		locktest.LockOnce(t, mutexOf(client))
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
+			if redistest.IsEcho(script) {
+				t.Error("the client has asked a new connection")
+			}
+		}))
+		if failed := tryFreeKeys(t, client, 50, time.Second); failed > 0 {
+			t.Errorf("%d calls have failed", failed)
+		}
+	})
+}
+
+// A few connections lead to a former master. The others work, but dials hang.
+func TestReadOnlyConnectionsCostNoWaitForADial(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client(manyConnections)
+		locktest.LockOnce(t, mutexOf(client))
+		release := takeConnections(t, client, 5)
+		s.Link.Demote()
+		takeConnections(t, client, 5)()
+		release() // the pool is a stack
+		s.Link.SetDialRoundTrips(300)
+		if tryFreeKeys(t, client, 1, 100*time.Millisecond) > 0 {
+			t.Error("the call has failed")
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+// The name has moved to a replica. A connection to the master comes back to the pool only after the
+// client has found that out.
+func TestOpenConnectionToTheMasterIsStillUsed(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		replica := new(redistest.Link)
+		replica.DemoteForGood()
+		t.Cleanup(replica.Down)
+		var moved atomic.Bool
+		client := s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if moved.Load() {
+					return replica.Dialer(s.Dial)(ctx, network, addr)
+				}
+				return s.Dial(ctx, network, addr)
+			}
+		})
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		release := takeConnections(t, client, 1)
+		moved.Store(true)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		release()
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.Unlock(t, m)
+	})
+}
+
+// The program's reads keep returning connections to a demoted master, which a sweep has missed.
+func TestTryGetsPastBusyDemotedConnections(t *testing.T) {
+	const readers = 30
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client(manyConnections)
+		locktest.LockOnce(t, mutexOf(client))
+		var returns []func()
+		for range readers {
+			returns = append(returns, takeConnection(t, client))
+		}
+		s.Link.Demote()
+		returns[0]()
+		for i := 1; i < readers/2; i++ { // one during each rejection, and during the sweep
+			time.AfterFunc(time.Duration(10*i-5)*time.Millisecond, returns[i])
+		}
+		if tryFreeKeys(t, client, 1, time.Second) > 0 {
+			t.Error("the call has failed")
+		}
+		for _, release := range returns[readers/2:] {
+			release()
+		}
+		time.Sleep(time.Second)
+	})
+}
+
+// The server recovers while its last rejection travels. A call that begins then does not fail.
+func TestOldRejectionFailsNoLaterCall(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(25 * time.Millisecond)
+		client := s.Client()
+		try := tryLockErr(mutexOf(client).TryLockContext)
+		locktest.LockOnce(t, mutexOf(client))
+		s.Link.DemoteForGood()
+		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
+		var later sync.WaitGroup
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				err := next(ctx, cmd)
+				if redistest.IsEcho(cmd) && err != nil {
+					s.Link.Promote()
+					later.Go(func() {
+						if tryFreeKeys(t, client, 2, time.Second) > 0 {
+							t.Error("a call has failed")
+						}
+					})
+					time.Sleep(time.Millisecond)
+				}
+				return err
+			},
+		})
+		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
+		later.Wait()
 	})
 }

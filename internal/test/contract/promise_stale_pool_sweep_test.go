@@ -62,7 +62,7 @@ func TestReleaseGetsPastADistantPool(t *testing.T) {
 			return next(ctx, cmd)
 		},
 	}
-	for fault, roundTrips := range map[string]time.Duration{"demoted": 14, "reset": 8} {
+	for fault, roundTrips := range map[string]time.Duration{"demoted": 8, "reset": 8} {
 		for _, hook := range []redistest.Hook{{}, copyProbes} {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) { o.PoolSize = stalePool })
@@ -88,14 +88,15 @@ func TestSweepGetsPastMinIdleConns(t *testing.T) {
 		})
 		var failures atomic.Int64
 		client.AddHook(countErrors(&failures))
-		closedBefore := client.PoolStats().StaleConns
+		before := client.PoolStats()
 		s.Link.Demote()
 		locktest.Unlock(t, m)
 		if n := failures.Load(); n != 0 {
 			t.Errorf("the hook has seen %d commands without a reply", n)
 		}
-		if closed := client.PoolStats().StaleConns - closedBefore; closed != stalePool {
-			t.Errorf("%d connections were closed, want %d", closed, stalePool)
+		const want = stalePool + 1 // the release dials too, and the pool has no room to keep that one
+		if closed := client.PoolStats().StaleConns - before.StaleConns; closed != want {
+			t.Errorf("%d connections were closed, want %d", closed, want)
 		}
 	})
 }
