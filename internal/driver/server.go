@@ -72,6 +72,13 @@ func (p Pool) IsFull() bool { return p.InUse >= p.Size }
 // IsExhausted reports whether a command must be pipelined to avoid waiting for a connection.
 func (p Pools) IsExhausted() bool { return p.Pipeline.Size > 0 && p.Main.IsFull() }
 
+// HaveTurnedOver reports whether more connections have been discarded since earlier than were open
+// then.
+func (p Pools) HaveTurnedOver(earlier Pools) bool {
+	discarded := func(p Pools) uint32 { return p.Main.discarded + p.Pipeline.discarded }
+	return int(discarded(p)-discarded(earlier)) > earlier.Main.Open+earlier.Pipeline.Open
+}
+
 // poolSize returns how many connections the main pool may have in use.
 func poolSize(o *redis.Options) int {
 	if o.MaxActiveConns > 0 {

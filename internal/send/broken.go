@@ -16,10 +16,6 @@ const (
 	// If all of them were closed, new connections are too. Nothing is then resent for resendPause.
 	resendPause = time.Second
 
-	// maxRejections is maxBreaks for READONLY. The program's reads do not use such connections up,
-	// and keep returning them to the pools.
-	maxRejections = 32
-
 	// A request that is sent this soon after a sweep does not start another.
 	minSweepInterval = 100 * time.Millisecond
 )
@@ -44,7 +40,7 @@ func (f *flight) findClosed(err error) driver.Symptom {
 	if closed == driver.NoSymptom {
 		return closed
 	}
-	if f.breaks >= maxBreaks {
+	if f.breaks == maxBreaks {
 		b.pausedAt = time.Now()
 	}
 	if driver.IsTimeout(err) || time.Since(b.pausedAt).Abs() < resendPause {
@@ -76,6 +72,6 @@ func (f *flight) countBreaksLocked(results []driver.Result) {
 		if f.symptomOf(result.Err) != driver.NoSymptom {
 			n.breaks.inARow = before + 1
 		}
-		n.noteWriteLocked(f.items[i].requests[0], result)
+		f.noteWriteLocked(f.items[i].requests[0], result)
 	}
 }

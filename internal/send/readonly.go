@@ -5,41 +5,42 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/driver"
-	"github.com/warlock-go/warlock/internal/guard"
 )
 
 // go-redis closes a connection on which a command gets READONLY. If new connections are read-only
-// too, each command would cost a dial. So if rejections go on, a node asks a new connection. If that
-// is read-only, new requests are diverted: they wait for the answer of the next one, and fail if it
-// is the same. Any write that succeeds ends this.
+// too, each command would cost a dial. So the node then sends each script once in each
+// trialInterval, as a trial. Other requests are diverted: they wait for the next trial, and fail if
+// that is rejected. Any write that succeeds ends this.
 
 const (
-	// An answer is fresh for this long, plus the time that it took.
-	freshFor = 2 * minCheckInterval
+	trialInterval = 100 * time.Millisecond
 
-	// After that the server may have recovered, and asking would be a needless delay. So requests
-	// are sent, but only one for each open connection, until the answer is this old.
+	// A rejection is fresh for this long. That is also how long a trial may take, if Redis is near.
+	freshFor = 2 * trialInterval
+
+	// readOnlyMemory is how long a server counts as read-only without a trial. Rounds of renewals
+	// are far apart.
 	readOnlyMemory = time.Minute
 )
 
 // readOnlyState is what a node knows about whether its server is read-only.
 type readOnlyState struct {
-	writers map[any]bool // the scripts that have been rejected; a replica runs those that only read
+	// triedAt has the scripts that have been rejected. A replica runs those that only read.
+	triedAt map[any]time.Time
 
-	// The last answer.
-	err  error // nil unless it was READONLY
-	at   time.Time
-	took time.Duration
+	err         error     // the last rejection by the server itself; nil after a write
+	first, last time.Time // of those rejections
 
-	askedAt  time.Time
-	asking   int         // questions may overlap, because a new connection can hang
+	pools   driver.Pools // see blamesServerLocked
+	poolsAt time.Time
+
 	diverted []*request  // some may have been withdrawn
-	timer    *time.Timer // asks again for them; nil if there are none
+	timer    *time.Timer // sends one of them as a trial; nil if there are none
 }
 
-// rejection returns READONLY if that is a fresh answer, and otherwise nil.
-func (s *readOnlyState) rejection() error {
-	if s.err == nil || time.Since(s.at).Abs() >= freshFor+s.took {
+// within returns the last rejection if it is less than d old, and otherwise nil.
+func (s *readOnlyState) within(d time.Duration) error {
+	if s.err == nil || time.Since(s.last).Abs() >= d {
 		return nil
 	}
 	return s.err
@@ -55,34 +56,62 @@ func (s *readOnlyState) takeDiverted() (waiting []*request) {
 	return waiting
 }
 
-// noteWriteLocked records what the result of r says about the server.
-func (n *node) noteWriteLocked(r *request, result driver.Result) {
-	switch s := &n.readOnly; {
-	case result.Err != nil && n.client.IsReadOnly(result.Err):
-		s.writers[r.Script] = true
-		if r.breaks > 1 || n.breaks.inARow > 2 { // more than it takes to start a sweep
-			n.askIfDueLocked(r.key())
-		}
-	case s.err != nil && result.Reply != nil && s.writers[r.Script]:
-		n.resumeWritesLocked()
+// noteWriteLocked records what the result of r, which f has sent, says about the server.
+func (f *flight) noteWriteLocked(r *request, result driver.Result) {
+	n := f.queue.node
+	s := &n.readOnly
+	if s.err != nil && result.Reply != nil && !s.triedAt[r.Script].IsZero() {
+		s.err = nil
+		n.client.requeueLocked(s.takeDiverted())
 	}
+	if f.symptomOf(result.Err) != driver.ReadOnly {
+		return
+	}
+	if f.readOnly = f.readOnly || f.blamesServerLocked(); !f.readOnly {
+		return
+	}
+	if s.within(readOnlyMemory) == nil {
+		s.first = time.Now()
+		clear(s.triedAt)
+	}
+	if s.triedAt[r.Script].IsZero() {
+		s.triedAt[r.Script] = time.Now()
+	}
+	s.err, s.last = result.Err, time.Now()
+	for _, other := range s.diverted {
+		if f.sent.After(s.first) && !other.divertedAt.After(f.sent) { // or it may have recovered since
+			other.finishLocked(driver.Result{Err: s.err})
+		}
+	}
+}
+
+// blamesServerLocked reports whether the connection on which f was rejected is new. That is so if f
+// has dialed it, or if the pools have lost all that they had. In case of a failover, they get the
+// benefit of the doubt once a second.
+func (f *flight) blamesServerLocked() bool {
+	s, pools := &f.queue.node.readOnly, f.queue.node.server.Pools()
+	if time.Since(s.poolsAt).Abs() >= time.Second {
+		s.pools, s.poolsAt = pools, time.Now()
+	}
+	return f.found == mustDial || pools.HaveTurnedOver(s.pools)
 }
 
 // divertLocked keeps the new request r from a server that would reject it, and reports whether it
 // has done so.
 func (n *node) divertLocked(r *request) bool {
 	s := &n.readOnly
-	if s.err == nil || !s.writers[r.Script] || time.Since(s.at).Abs() >= readOnlyMemory {
+	if s.within(readOnlyMemory) == nil || s.triedAt[r.Script].IsZero() {
 		return false
 	}
-	switch err := s.rejection(); {
-	case err == nil && n.hasConnToSpareLocked():
+	switch fresh := s.within(freshFor); {
+	case time.Since(s.triedAt[r.Script]).Abs() >= trialInterval,
+		fresh == nil && (r.Hurried || r.timeLeft() < freshFor) && n.hasConnToSpareLocked():
+		s.triedAt[r.Script] = time.Now()
 		return false
-	case err != nil && r.Hurried:
-		r.finishLocked(driver.Result{Err: err})
-		n.askIfDueLocked(r.key())
+	case fresh != nil && r.Hurried:
+		r.finishLocked(driver.Result{Err: fresh})
 	default:
-		n.awaitAnswerLocked(r)
+		n.awaitTrialLocked(r)
 	}
 	return true
 }
@@ -97,73 +126,28 @@ func (n *node) hasConnToSpareLocked() bool {
 	return requests < max(1, pools.Main.Open+pools.Pipeline.Open)
 }
 
-// awaitAnswerLocked has r wait until a new connection has answered.
-func (n *node) awaitAnswerLocked(r *request) {
+// awaitTrialLocked has r wait for the outcome of a trial, which may be its own.
+func (n *node) awaitTrialLocked(r *request) {
 	s := &n.readOnly
 	s.diverted = append(s.diverted, r)
 	if r.divertedAt.IsZero() {
 		r.divertedAt = time.Now()
 	}
-	if s.timer != nil {
-		return
+	if s.timer == nil {
+		due := trialInterval - time.Since(s.triedAt[r.Script]).Abs()
+		s.timer = time.AfterFunc(max(due, 1), n.onTrialDue)
 	}
-	s.timer = time.AfterFunc(n.askIfDueLocked(r.key()), func() {
-		n.client.mu.Lock()
-		defer n.client.mu.Unlock()
-		for _, r := range s.takeDiverted() {
-			n.awaitAnswerLocked(r)
-		}
-	})
 }
 
-// askIfDueLocked probes key on a new connection if that is due, and returns when it is next.
-func (n *node) askIfDueLocked(key string) (next time.Duration) {
-	s := &n.readOnly
-	interval := minCheckInterval
-	if s.asking > 0 && s.rejection() == nil { // answers have stopped
-		interval = maxCheckInterval
-	}
-	if since := time.Since(s.askedAt); since >= 0 && since < interval {
-		return interval - since
-	}
-	began := time.Now()
-	s.askedAt = began
-	s.asking++
-	p := driver.Probe{Server: n.server, Symptom: driver.ReadOnly, Key: key}
-	go guard.Finally(func() error {
-		_, err := n.client.AskNewConnection(p)
-		return err
-	}, func(err error) { n.onAnswer(began, err) })
-	return interval
-}
-
-// onAnswer has the diverted requests sent, unless err is READONLY.
-func (n *node) onAnswer(askedAt time.Time, err error) {
+func (n *node) onTrialDue() {
 	n.client.mu.Lock()
 	defer n.client.mu.Unlock()
-	s := &n.readOnly
-	s.asking--
-	if !n.client.IsReadOnly(err) {
-		n.resumeWritesLocked()
-		return
-	}
-	s.err, s.at, s.took = err, time.Now(), time.Since(askedAt)
-	pools := n.server.Pools()
-	for i, r := range s.takeDiverted() {
-		switch {
-		case r.divertedAt.After(askedAt): // the server may have recovered before r began
-			n.awaitAnswerLocked(r)
-		case i == 0 && pools.Main.Idle+pools.Pipeline.Idle > 0: // that may still lead to a master
+	for _, r := range n.readOnly.takeDiverted() {
+		if !n.divertLocked(r) {
+			r.alone = true // so that it does not wait for a PING to dial
 			n.client.requeueLocked([]*request{r})
-		default:
-			r.finishLocked(driver.Result{Err: err})
 		}
 	}
-}
-
-func (n *node) resumeWritesLocked() {
-	n.readOnly.err = nil
-	n.client.requeueLocked(n.readOnly.takeDiverted())
 }
 
 // Unreachable is like that of a Driver, but also reports that the server is read-only.
@@ -178,7 +162,7 @@ func (c *Client) rejection(key string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := c.nodes[c.ServerOf(key)]; n != nil {
-		return n.readOnly.rejection()
+		return n.readOnly.within(freshFor)
 	}
 	return nil
 }

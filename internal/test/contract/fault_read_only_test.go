@@ -16,8 +16,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// checkInterval is how often a client asks whether its server is still read-only.
-const checkInterval = 100 * time.Millisecond
+// trialInterval is how often a server that is read-only gets each script.
+const trialInterval = 100 * time.Millisecond
 
 // However many calls a read-only server rejects, they cost a bounded number of connections.
 func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
@@ -51,7 +51,7 @@ func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
 	}
 }
 
-// Calls wait for the next check, and share its outcome. Scripts that only read are not held back.
+// Calls wait for the next trial, and share its outcome. Scripts that only read are not held back.
 func TestReadOnlyServerThatRecovers(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -77,22 +77,22 @@ func TestReadOnlyServerThatRecovers(t *testing.T) {
 		}
 		s.Link.DemoteForGood()
 		try := tryLockErr(mutexOf(client).TryLockContext)
-		mustMatch(t, returnsAfter(t.Context(), t, 0, try), warlock.ErrUnavailable)
+		mustMatch(t, returnsAfter(t.Context(), t, trialInterval, try), warlock.ErrUnavailable)
 		scripts.Store(0)
-		tryAll(warlock.ErrUnavailable, checkInterval)
-		if n := scripts.Load(); n != 0 {
+		tryAll(warlock.ErrUnavailable, trialInterval)
+		if n := scripts.Load(); n > 2 { // the trial may be repeated
 			t.Errorf("%d requests were sent", n)
 		}
 		s.Link.Promote()
 		locktest.Inspect(t, client, locktest.Key)
-		tryAll(nil, checkInterval)
+		tryAll(nil, trialInterval)
 		tryAll(nil, 0)
 	})
 }
 
-// Callers that give up before the next check neither delay it nor hide the server's error.
+// Callers that give up before the next trial neither delay it nor hide the server's error.
 func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
-	const patience = checkInterval / 3
+	const patience = trialInterval / 3
 	for name, newContext := range map[string]func(*testing.T, time.Duration) context.Context{
 		"deadline": deadlineIn, "canceled": canceledIn,
 	} {
@@ -103,7 +103,7 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 				s.Link.DemoteForGood()
 				promoted := time.Now().Add(time.Second)
 				time.AfterFunc(time.Second, s.Link.Promote)
-				for time.Since(promoted) <= checkInterval+patience {
+				for time.Since(promoted) <= trialInterval+patience {
 					err := mutexOf(client).Do(newContext(t, patience), noWork)
 					if err == nil {
 						return
@@ -116,8 +116,8 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 	}
 }
 
-// No request has noticed the recovery yet. Calls with little time do not wait for a check.
-func TestShortCallsAfterAQuietRecovery(t *testing.T) {
+// No request has noticed the recovery yet. Calls with little time do not wait for a trial.
+func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 	const roundTrip = 30 * time.Millisecond
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -127,7 +127,7 @@ func TestShortCallsAfterAQuietRecovery(t *testing.T) {
 		s.Link.Promote()
 		takeConnections(t, client, 5)()
 		s.Link.SetDelay(roundTrip / 2)
-		time.Sleep(2 * checkInterval)
+		time.Sleep(2 * trialInterval)
 		var group sync.WaitGroup
 		for i := range 5 {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
@@ -139,7 +139,7 @@ func TestShortCallsAfterAQuietRecovery(t *testing.T) {
 
 // The program has filled its pool with connections to the read-only server, and then the name moves
 // to a master. Each call with little time gets past one of them.
-func TestShortCallsAfterAFailover(t *testing.T) {
+func TestHurriedCallsAfterAFailover(t *testing.T) {
 	const calls = 10
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -159,7 +159,7 @@ func TestShortCallsAfterAFailover(t *testing.T) {
 		for i := range calls {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
 			group.Go(func() {
-				mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, checkInterval)), nil)
+				mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, trialInterval)), nil)
 				locktest.Unlock(t, m)
 			})
 		}
@@ -168,7 +168,7 @@ func TestShortCallsAfterAFailover(t *testing.T) {
 }
 
 // Calls with little time arrive in bursts, each after the last rejection has become old.
-func TestShortCallsCauseNoReconnectStorm(t *testing.T) {
+func TestHurriedCallsCauseNoReconnectStorm(t *testing.T) {
 	const bursts = 8
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
@@ -179,23 +179,23 @@ func TestShortCallsCauseNoReconnectStorm(t *testing.T) {
 		var dials atomic.Int64
 		client.AddHook(countDials(&dials))
 		for range bursts {
-			time.Sleep(3 * checkInterval)
+			time.Sleep(3 * trialInterval)
 			var group sync.WaitGroup
 			for i := range 50 {
 				try := tryLockErr(warlock.NewMutex(client, fmt.Sprint(i), staleTTL).TryLockContext)
 				group.Go(func() {
-					mustMatch(t, try(deadlineIn(t, checkInterval)), warlock.ErrUnavailable)
+					mustMatch(t, try(deadlineIn(t, trialInterval)), warlock.ErrUnavailable)
 				})
 			}
 			group.Wait()
 		}
-		if n := dials.Load(); n > 3*bursts {
+		if n := dials.Load(); n > 3*bursts { // a trial, and at most two extra requests
 			t.Errorf("%d dials for %d bursts", n, bursts)
 		}
 	})
 }
 
-// A call that is canceled while it waits for a check does not fail one that shares its request.
+// A call that is canceled while it waits for a trial does not fail one that shares its request.
 func TestCanceledCallOnARecoveredServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := mutexOf(s.Client())
@@ -204,8 +204,8 @@ func TestCanceledCallOnARecoveredServer(t *testing.T) {
 		s.Link.DemoteForGood()
 		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
 		s.Link.Promote()
-		first := goCall(canceledIn(t, checkInterval/2), m.LockContext)
-		time.Sleep(checkInterval / 4)
+		first := goCall(canceledIn(t, trialInterval/2), m.LockContext)
+		time.Sleep(trialInterval / 4)
 		mustMatch(t, try(t.Context()), nil)
 		mustMatch(t, <-first, context.Canceled)
 		locktest.Unlock(t, m)
@@ -231,7 +231,7 @@ func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
 			servers[1].Do("SET", locktest.Key, "another:1")
 			for range 10 {
 				began := time.Now()
-				if m.TryLock() || time.Since(began) > checkInterval/2 {
+				if m.TryLock() || time.Since(began) > trialInterval/2 {
 					t.Fatalf("TryLock has succeeded or waited: it took %v", time.Since(began))
 				}
 			}
@@ -239,7 +239,7 @@ func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
 	}
 }
 
-// Renewals that are due together share a check, in every round after the first. None fails for an
+// Renewals that are due together share a trial, in every round after the first. None fails for an
 // error that is older than itself, so a short lease still has its attempts.
 func TestLeasesOnAReadOnlyServer(t *testing.T) {
 	const leases, ttl = 50, 6 * time.Second
@@ -252,15 +252,14 @@ func TestLeasesOnAReadOnlyServer(t *testing.T) {
 			locktest.Lock(t, m)
 			defer locktest.Unlock(t, m)
 		}
-		time.Sleep(firstAttempt + checkInterval) // a first renewal loads the script
+		time.Sleep(firstAttempt + trialInterval) // a first renewal loads the script
 		s.Link.DemoteForGood()
 		time.Sleep(firstAttempt + attemptInterval/2)
 		redistest.FillPools(t, client, 0, 1) // one idle connection must not make them queue for it
-		var dials atomic.Int64
-		client.AddHook(countDials(&dials))
+		renewals := countRenewals(client)
 		time.Sleep(2 * attemptInterval)
-		if n := dials.Load(); n > 8 { // two rounds, of a renewal, a PING and two checks
-			t.Errorf("%d dials", n)
+		if n := renewals.Load(); n > 8 { // two rounds, of two trials that may be repeated
+			t.Errorf("%d renewals were sent", n)
 		}
 		s.Link.Promote()
 		time.Sleep(ttl)
@@ -315,9 +314,9 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	})
 }
 
-// However many connections are read-only, a request is sent twice, and once more after a sweep.
-// It is not repeated after a new connection has rejected it.
-func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
+// However many connections are read-only, a request is sent twice, and once more after a sweep or
+// as a trial.
+func TestReadOnlyConnectionsCostThreeRequests(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
 		client := s.Client(locktest.NoRetries, manyConnections)
@@ -338,14 +337,13 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 		fillPools(t, client, stalePool)
 		for _, c := range []struct {
 			demote func()
-			want   int64
 			locks  bool
-		}{{s.Link.Demote, 3, true}, {s.Link.DemoteForGood, 2, false}} {
+		}{{s.Link.Demote, true}, {s.Link.DemoteForGood, false}} {
 			time.Sleep(time.Second)
 			c.demote()
 			scripts.Store(0)
-			if locked := m.TryLock(); scripts.Load() != c.want || locked != c.locks {
-				t.Errorf("TryLock = %v after %d requests, want %d", locked, scripts.Load(), c.want)
+			if locked := m.TryLock(); scripts.Load() != 3 || locked != c.locks {
+				t.Errorf("TryLock = %v after %d requests, want 3", locked, scripts.Load())
 			} else if locked {
 				m.Unlock()
 			}
@@ -365,6 +363,7 @@ func TestRecoveredServerCostsNoSweep(t *testing.T) {
 		s.Link.DemoteForGood()
 		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
 		s.Link.Promote()
+		fillPools(t, client, stalePool)
 		before := client.PoolStats().Hits
 		mustMatch(t, try(t.Context()), nil)
 		if uses := client.PoolStats().Hits - before; uses > 1 {
@@ -390,28 +389,6 @@ func tryFreeKeys(t *testing.T, client *redis.Client, n int, patience time.Durati
 	}
 	group.Wait()
 	return failed.Load()
-}
-
-// Once a write has succeeded, a burst no longer waits for a new connection to answer.
-func TestBurstAfterAReadOnlyServerHasRecovered(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.SetDelay(10 * time.Millisecond)
-		client := s.Client(manyConnections)
-		locktest.LockOnce(t, mutexOf(client))
-		s.Link.DemoteForGood()
-		mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
-		s.Link.Promote()
-		time.Sleep(time.Second)
-		locktest.LockOnce(t, mutexOf(client))
-		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			if redistest.IsEcho(script) {
-				t.Error("the client has asked a new connection")
-			}
-		}))
-		if failed := tryFreeKeys(t, client, 50, time.Second); failed > 0 {
-			t.Errorf("%d calls have failed", failed)
-		}
-	})
 }
 
 // A few connections lead to a former master. The others work, but dials hang.
@@ -486,32 +463,24 @@ func TestTryGetsPastBusyDemotedConnections(t *testing.T) {
 	})
 }
 
-// The server recovers while its last rejection travels. A call that begins then does not fail.
-func TestOldRejectionFailsNoLaterCall(t *testing.T) {
+// Calls are so rare that each is a trial. They still cost at most the pool in each second.
+func TestRareCallsOnAReadOnlyServer(t *testing.T) {
+	const minIdle, calls, gap = 20, 15, 350 * time.Millisecond
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.SetDelay(25 * time.Millisecond)
-		client := s.Client()
-		try := tryLockErr(mutexOf(client).TryLockContext)
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client(manyConnections, func(o *redis.Options) { o.MinIdleConns = minIdle })
 		locktest.LockOnce(t, mutexOf(client))
+		var dials atomic.Int64
+		client.AddHook(countDials(&dials))
 		s.Link.DemoteForGood()
-		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
-		var later sync.WaitGroup
-		client.AddHook(redistest.Hook{
-			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-				err := next(ctx, cmd)
-				if redistest.IsEcho(cmd) && err != nil {
-					s.Link.Promote()
-					later.Go(func() {
-						if tryFreeKeys(t, client, 2, time.Second) > 0 {
-							t.Error("a call has failed")
-						}
-					})
-					time.Sleep(time.Millisecond)
-				}
-				return err
-			},
-		})
-		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
-		later.Wait()
+		began := time.Now()
+		for range calls {
+			mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
+			time.Sleep(gap)
+		}
+		seconds := int64(time.Since(began)/time.Second) + 1
+		if n, limit := dials.Load(), seconds*(minIdle+2)+calls; n > limit {
+			t.Errorf("%d dials, want at most %d", n, limit)
+		}
 	})
 }
