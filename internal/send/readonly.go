@@ -79,10 +79,15 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 	}
 	s.err, s.last = result.Err, time.Now()
 	for _, other := range s.diverted {
-		if f.sent.After(s.first) && !other.divertedAt.After(f.sent) { // or it may have recovered since
+		if f.wasTrialLocked() && !other.divertedAt.After(f.sent) { // or it may have recovered since
 			other.finishLocked(driver.Result{Err: s.err})
 		}
 	}
+}
+
+// wasTrialLocked reports whether the server had had time to recover when f was sent.
+func (f *flight) wasTrialLocked() bool {
+	return f.sent.Sub(f.queue.node.readOnly.first) >= trialInterval
 }
 
 // blamesServerLocked reports whether the connection on which f was rejected is new. That is so if f

@@ -484,3 +484,18 @@ func TestRareCallsOnAReadOnlyServer(t *testing.T) {
 		}
 	})
 }
+
+// After the pause of a planned failover, many calls go at once, and new connections still lead to
+// the former master for a moment.
+func TestBacklogOutlastsAMomentOfReadOnly(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond / 2)
+		client := s.Client()
+		locktest.LockOnce(t, mutexOf(client))
+		time.AfterFunc(trialInterval*3/4, s.Link.Promote)
+		s.Link.DemoteForGood()
+		if failed := tryFreeKeys(t, client, 200, time.Second); failed > 0 {
+			t.Errorf("%d calls have failed", failed)
+		}
+	})
+}
