@@ -10,7 +10,7 @@ import (
 // go-redis closes a connection on which a command gets READONLY. If new connections are read-only
 // too, each command would cost a dial. So the node then sends each script once in each
 // trialInterval, as a trial. Other requests are diverted: they wait for the next trial, and fail if
-// that is rejected. Any write that succeeds ends this.
+// that is rejected. Any other outcome of a trial ends this.
 
 const (
 	trialInterval = 100 * time.Millisecond
@@ -28,7 +28,7 @@ type readOnlyState struct {
 	// triedAt has the scripts that have been rejected. A replica runs those that only read.
 	triedAt map[any]time.Time
 
-	err         error     // the last rejection by the server itself; nil after a write
+	err         error     // the last rejection by the server itself; nil if that is over
 	first, last time.Time // of those rejections
 
 	pools   driver.Pools // see blamesServerLocked
@@ -60,11 +60,11 @@ func (s *readOnlyState) takeDiverted() (waiting []*request) {
 func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 	n := f.queue.node
 	s := &n.readOnly
-	if s.err != nil && result.Reply != nil && !s.triedAt[r.Script].IsZero() {
-		s.err = nil
-		n.client.requeueLocked(s.takeDiverted())
-	}
 	if f.symptomOf(result.Err) != driver.ReadOnly {
+		if s.err != nil && !result.IsMissing() && !s.triedAt[r.Script].IsZero() {
+			s.err = nil
+			n.client.requeueLocked(s.takeDiverted())
+		}
 		return
 	}
 	if f.readOnly = f.readOnly || f.blamesServerLocked(); !f.readOnly {
@@ -148,7 +148,7 @@ func (n *node) onTrialDue() {
 	n.client.mu.Lock()
 	defer n.client.mu.Unlock()
 	for _, r := range n.readOnly.takeDiverted() {
-		if !n.divertLocked(r) {
+		if !r.isWantedLocked() || !n.divertLocked(r) { // requeueLocked drops the former
 			r.alone = true // so that it does not wait for a PING to dial
 			n.client.requeueLocked([]*request{r})
 		}

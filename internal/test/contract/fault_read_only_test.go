@@ -499,3 +499,23 @@ func TestBacklogOutlastsAMomentOfReadOnly(t *testing.T) {
 		}
 	})
 }
+
+// A former master goes on to load its new master's data. Calls report that, and do not queue for
+// one trial each.
+func TestReadOnlyServerThatFailsInAnotherWay(t *testing.T) {
+	const calls = 50
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(locktest.NoRetries)
+		locktest.LockOnce(t, mutexOf(client))
+		s.Link.DemoteForGood()
+		mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		s.Link.SetError("LOADING Redis is loading the dataset in memory")
+		began := time.Now()
+		failed := tryFreeKeys(t, client, calls, time.Minute)
+		if took := time.Since(began); failed != calls || took > 2*trialInterval {
+			t.Errorf("%d of %d calls have failed, after %v", failed, calls, took)
+		}
+		s.Link.SetError("")
+		s.Link.Promote()
+	})
+}
