@@ -61,6 +61,9 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 	n := f.queue.node
 	s := &n.readOnly
 	if f.symptomOf(result.Err) != driver.ReadOnly {
+		if r.breaks > 0 && result.Err == nil { // it was right to doubt the pool
+			s.poolsAt = time.Time{}
+		}
 		if s.err != nil && !result.IsMissing() && !s.triedAt[r.Script].IsZero() {
 			s.err = nil
 			n.client.requeueLocked(s.takeDiverted())
@@ -92,7 +95,7 @@ func (f *flight) wasTrialLocked() bool {
 
 // blamesServerLocked reports whether the connection on which f was rejected is new. That is so if f
 // has dialed it, or if the pools have lost all that they had. In case of a failover, they get the
-// benefit of the doubt once a second.
+// benefit of the doubt once a second, and again as soon as a request has got past them.
 func (f *flight) blamesServerLocked() bool {
 	s, pools := &f.queue.node.readOnly, f.queue.node.server.Pools()
 	if time.Since(s.poolsAt).Abs() >= time.Second {
@@ -155,7 +158,7 @@ func (n *node) onTrialDue() {
 	}
 }
 
-// Unreachable is like that of a Driver, but also reports that the server is read-only.
+// Unreachable returns why the server for key is read-only or cannot be reached, or nil.
 func (c *Client) Unreachable(key string) error {
 	if err := c.rejection(key); err != nil {
 		return err

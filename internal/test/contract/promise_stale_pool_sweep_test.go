@@ -254,3 +254,58 @@ func onFirstPing(f func()) redistest.Hook {
 		},
 	}
 }
+
+// A failover or a proxy's reload may break the connections again just after a sweep.
+func TestPoolThatBreaksAgainAtOnce(t *testing.T) {
+	for _, fault := range []string{"demoted", "reset", "closed"} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(time.Millisecond)
+			client := s.Client(locktest.NoRetries, manyConnections)
+			m := mutexOf(client)
+			locktest.LockOnce(t, m)
+			for round := range 5 {
+				takeConnections(t, client, 8)()
+				staleFaults[fault](s.Link)
+				start := time.Now()
+				if locked, err := m.TryLockContext(t.Context()); !locked {
+					t.Fatalf("%s, round %d: TryLockContext = false, %v", fault, round, err)
+				}
+				if took := time.Since(start); took >= 50*time.Millisecond {
+					t.Errorf("%s, round %d: TryLockContext took %v", fault, round, took)
+				}
+				locktest.Unlock(t, m)
+			}
+		})
+	}
+}
+
+// The manual allows MaxActiveConns as low as PoolSize. A command then waits for a probe to return
+// its connection, whereas go-redis would fail it if the limit were lower.
+func TestSweepOfAPoolWithMaxActiveConns(t *testing.T) {
+	const stale = 2
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(locktest.NoRetries, manyConnections, func(o *redis.Options) {
+			o.PoolSize, o.MaxActiveConns = stalePool, stalePool
+		})
+		release := takeConnections(t, client, stale)
+		s.Link.Demote()
+		takeConnections(t, client, stalePool-stale)()
+		release() // the pool is a stack
+		try := locktest.Begin(t, tryLockErr(mutexOf(client).TryLockContext))
+		for client.PoolStats().IdleConns > 0 {
+			time.Sleep(100 * time.Microsecond)
+		}
+		var program sync.WaitGroup
+		for range stalePool {
+			program.Go(func() {
+				if err := client.Ping(t.Context()).Err(); err != nil {
+					t.Errorf("a command of the program: %v", err)
+				}
+			})
+		}
+		program.Wait()
+		try.SucceedsAfter(0, 50*time.Millisecond)
+	})
+}
