@@ -69,16 +69,18 @@ func (s *sweep) start(kind PoolKind) {
 	before := server.Pools().of(kind)
 	for wave, left := 1, before.Idle; left > 0; wave = min(2*wave, maxWave) {
 		pool := server.Pools().of(kind)
-		if left = min(left, pool.Idle); pool.dialed != before.dialed {
+		if pool.dialed != before.dialed {
 			return
 		}
+		left = min(left, pool.Idle)
 		if left <= wave+minIdle(clientOf(server).Options(), kind) {
 			wave = left // or go-redis's replacements would get some of the probes
 		}
 		for range wave {
 			s.probes.Go(func() { s.send(kind) })
 		}
-		if left -= wave; left > 0 {
+		left -= wave
+		if left > 0 {
 			time.Sleep(waveInterval)
 		}
 	}

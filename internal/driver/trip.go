@@ -18,9 +18,9 @@ type Trip struct {
 	space [1]Result // saves an allocation
 }
 
-// A Watcher is told when the client has the scripts of a Trip.
+// A Watcher sees the beginning and the end of a Trip, without any preparation before it.
 type Watcher interface {
-	// Begin is called just before that. If it returns false, they are not sent.
+	// Begin is called before the client gets the scripts. If it returns false, they are not sent.
 	Begin(ctx context.Context) bool
 
 	// End is called with the first result.
