@@ -16,7 +16,7 @@ const (
 	// If all of them were closed, new connections are too. Nothing is then resent for resendPause.
 	resendPause = time.Second
 
-	// A request that is sent this soon after a sweep starts another only before its last attempt.
+	// A request that is sent this soon after a sweep starts another only if it has had maxBreaks.
 	minSweepInterval = 100 * time.Millisecond
 )
 

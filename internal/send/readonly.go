@@ -61,7 +61,7 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 	n := f.queue.node
 	s := &n.readOnly
 	if f.symptomOf(result.Err) != driver.ReadOnly {
-		if r.breaks > 0 && result.Err == nil { // it was right to doubt the pool
+		if r.breaks > 0 && result.Err == nil { // another connection works; see blamesServerLocked
 			s.poolsAt = time.Time{}
 		}
 		if s.err != nil && !result.IsMissing() && !s.triedAt[r.Script].IsZero() {

@@ -294,8 +294,10 @@ func TestSweepOfAPoolWithMaxActiveConns(t *testing.T) {
 		takeConnections(t, client, stalePool-stale)()
 		release() // the pool is a stack
 		try := locktest.Begin(t, tryLockErr(mutexOf(client).TryLockContext))
-		for client.PoolStats().IdleConns > 0 {
-			time.Sleep(100 * time.Microsecond)
+		for start := time.Now(); client.PoolStats().IdleConns > 0; time.Sleep(100 * time.Microsecond) {
+			if time.Since(start) > time.Second {
+				t.Fatal("no sweep has taken the idle connections")
+			}
 		}
 		var program sync.WaitGroup
 		for range stalePool {
