@@ -50,7 +50,7 @@ func (s *settings) notHeldError(
 	ctx context.Context, client redis.UniversalClient, key, id string,
 ) error {
 	status, err := warlock.Inspect(ctx, client, key)
-	text := "nobody holds it in " + s.source.Name()
+	text := withPatternHint("nobody holds it in "+s.source.Name(), status)
 	switch {
 	case err != nil:
 		text = "cannot look up the holder: " + oneLine(err)
@@ -108,8 +108,8 @@ func (s *settings) breakLock(
 	case err != nil:
 		return exitFor(err)
 	case len(status.Holders) == 0:
-		return &exit{status: exitNo, err: fmt.Errorf("lock %s: nobody holds it in %s",
-			strconv.Quote(key), s.source.Name())}
+		text := withPatternHint("nobody holds it in "+s.source.Name(), status)
+		return &exit{status: exitNo, err: fmt.Errorf("lock %s: %s", strconv.Quote(key), text)}
 	}
 	if !yes {
 		if err := s.confirm(cmd, status); err != nil {

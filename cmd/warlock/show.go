@@ -18,21 +18,10 @@ import (
 func newShow(s *settings) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:        "show KEY",
-		SuggestFor: []string{"get", "info", "inspect", "status"},
-		Short:      "Show the holders and waiters of a lock",
-		Long: `Show the holders of a lock or semaphore, and its waiters in queue order. This
-also works for a lock that another client took with SET NX. The last line names
-the server and database.
-
-A holder marked "(finished)" is done, but asked to keep the lock for longer, as
-with "run --min-hold". A key with no expiry is probably another program's data,
-and nobody can lock it. Only --json prints such a key's value, as "id".
-
-In JSON, a finished holder has "finished":true, and a key with no expiry has
-"data":true. Durations are in seconds. A semaphore has the mode "permit" and a
-"limit". A key or ID that is not UTF-8 is repeated in hexadecimal as "keyhex"
-or "idhex".`,
+		Use:               "show KEY",
+		SuggestFor:        []string{"get", "info", "inspect", "status"},
+		Short:             "Show the holders and waiters of a lock",
+		Long:              showLong,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactArgs("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -46,15 +35,30 @@ or "idhex".`,
 			case err != nil:
 				return exitFor(err)
 			case asJSON:
-				return printJSON(cmd, status)
+				err = printJSON(cmd, status)
+			default:
+				printStatus(cmd.OutOrStdout(), status, s.source.Name())
 			}
-			printStatus(cmd.OutOrStdout(), status, s.source.Name())
-			return nil
+			printPatternHint(cmd.ErrOrStderr(), status)
+			return err
 		},
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
 }
+
+const showLong = `Show the holders of a lock or semaphore, and its waiters in queue order. This
+also works for a lock that another client took with SET NX. The last line names
+the server and database.
+
+A holder marked "(finished)" is done, but asked to keep the lock for longer, as
+with "run --min-hold". A key with no expiry is probably another program's data,
+and nobody can lock it. Only --json prints such a key's value, as "id".
+
+In JSON, a finished holder has "finished":true, and a key with no expiry has
+"data":true. Durations are in seconds. A semaphore has the mode "permit" and a
+"limit". A key or ID that is not UTF-8 is repeated in hexadecimal as "keyhex"
+or "idhex".`
 
 // printStatus prints a lock, followed by the name of the Redis server.
 func printStatus(out io.Writer, s warlock.Status, redis string) {

@@ -35,6 +35,12 @@ it. Redis is polled, at intervals that grow to half a second.`,
 	return cmd
 }
 
+// The pause between polls doubles from firstPollPause to maxPollPause.
+const (
+	firstPollPause = 20 * time.Millisecond
+	maxPollPause   = 500 * time.Millisecond
+)
+
 // waitUntilFree polls key until it is free. A limit of 0 means no timeout.
 func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Duration) error {
 	client, err := s.client()
@@ -47,23 +53,25 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 	defer cancel()
 	defer s.reportOutages(cmd, client)()
 	outer := s.outerIDs()
-	const longest = 500 * time.Millisecond
-	last, loggedIn := error(warlock.ErrUnavailable), false
-	for pause := 20 * time.Millisecond; ; pause = min(2*pause, longest) {
+	last, wasBusy := error(warlock.ErrUnavailable), false
+	for pause := firstPollPause; ; pause = min(2*pause, maxPollPause) {
 		status, err := warlock.Inspect(ctx, client, key)
 		switch {
-		case err == nil && status.Mode == warlock.ModeFree && len(status.Waiting) == 0:
+		case err == nil && isFree(status):
+			if !wasBusy { // otherwise the key names a real lock
+				printPatternHint(cmd.ErrOrStderr(), status)
+			}
 			return nil
 		case err == nil:
 			if outer.holds(status) {
 				warnNested(cmd.ErrOrStderr(), key)
 				outer = nil
 			}
-			last, loggedIn = stillHeldError(status, limit), true
+			last, wasBusy = stillHeldError(status, limit), true
 			log.Info("not free", "key", key, "mode", status.Mode, "waiting", len(status.Waiting))
 		case ctx.Err() != nil:
 			return exitFor(last)
-		case errors.Is(err, warlock.ErrUnavailable), loggedIn && redis.IsAuthError(err):
+		case errors.Is(err, warlock.ErrUnavailable), wasBusy && redis.IsAuthError(err):
 			last = err // credentials that worked before may be in the middle of a rotation
 			log.Warn("cannot check the lock; retrying", "key", key, "error", err)
 		default:
