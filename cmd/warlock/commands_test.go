@@ -236,6 +236,17 @@ func TestWait(t *testing.T) {
 	})
 }
 
+// The lock may have been released while Redis hung.
+func TestWaitEndsWhileRedisHangs(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		hold(t, s, "k", "web")
+		c := begin(t, s, "wait k --wait 30s")
+		s.Link.Freeze()
+		c.wait(exitTimeout).reports("…still waiting: no response\nwarlock: " +
+			`lock "k" was busy when Redis last replied, 30s ago: held by web, …`)
+	})
+}
+
 func TestUserWithoutPassword(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "wait k --user jane").wait(0).reports("the user name is ignored without…")

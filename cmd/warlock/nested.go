@@ -54,6 +54,14 @@ func warnNested(out io.Writer, key string) {
 	fmt.Fprintf(out, "warlock: the wait for %q may never end: %v\n", key, errNested)
 }
 
+// warnOnce calls warnNested if one of ids is a holder in status, and then forgets them.
+func (ids *outerIDs) warnOnce(out io.Writer, status warlock.Status) {
+	if ids.holds(status) {
+		warnNested(out, status.Key)
+		*ids = nil
+	}
+}
+
 // A nestingObserver warns when an acquisition begins to wait for an outer run.
 type nestingObserver struct {
 	outer  outerIDs

@@ -124,9 +124,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	outcome, err := r.acquire(cmd, set, signals)
 	if err == nil {
 		outcome, err = r.runJob(r.command(cmd, set, program, command), set.lease(), signals)
-		if err != nil {
-			err = startError(command[0], err)
-		}
+		err = jobError(command[0], outcome, err)
 	}
 	lost, unlockErr := r.release(set, signals, outcome)
 	if unlockErr != nil && lost == nil {
@@ -163,8 +161,8 @@ func (r *runner) command(cmd *cobra.Command, set *lockSet, path string, args []s
 // was lost.
 func exitForOutcome(set *lockSet, o job.Outcome, lost error) error {
 	if lost == nil && o.LeaseEnded {
-		lost = fmt.Errorf("%s: the lease was about to expire, because Redis did not renew it",
-			set.names())
+		lost = fmt.Errorf("%s: the lease was about to expire, "+
+			"because no renewal was confirmed in time", set.names())
 	}
 	switch {
 	case lost == nil && o.Status == 0:
@@ -260,6 +258,17 @@ func startError(name string, err error) error {
 	return &exit{status: status, err: fmt.Errorf("%s: cannot start the command: %w", name, err)}
 }
 
+// jobError returns the exit for err, with which the job failed, or nil if err is nil.
+func jobError(name string, o job.Outcome, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case o.NotStarted:
+		return startError(name, err)
+	}
+	return &exit{status: 126, err: fmt.Errorf("%s: %w", name, err)}
+}
+
 // acquire locks every key in set, unless an error or a fatal signal comes first. The
 // caller must call release in any case; after a failure, with the returned outcome.
 func (r *runner) acquire(
@@ -301,9 +310,11 @@ func (r *runner) applyConflictFlags(err error) error {
 // release unlocks set after the outcome o. Once a fatal signal has arrived, it
 // waits at most a second for Redis.
 func (r *runner) release(set *lockSet, signals chan os.Signal, o job.Outcome) (lost, err error) {
-	unlock := set.unlock
+	unlock, expiry := set.unlock, fmt.Sprint("within ", r.ttl)
 	if o.NotStarted && r.minHold > 0 {
 		unlock = set.unlockNow
+	} else if r.minHold > r.ttl { // a release that Redis has received extends the key
+		expiry += ", or when its minimum hold ends"
 	}
 	type answer struct{ lost, err error }
 	done, names := make(chan answer, 1), set.names()
@@ -325,7 +336,7 @@ func (r *runner) release(set *lockSet, signals chan os.Signal, o job.Outcome) (l
 			}
 		case <-timeout:
 			return nil, fmt.Errorf("%s: Redis did not confirm the release; "+
-				"it will expire within %v", names, r.ttl)
+				"it will expire %s", names, expiry)
 		}
 	}
 }

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -297,12 +298,31 @@ func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
 	})
 }
 
+// If the release did reach Redis, the lock outlives its TTL.
+func TestUnconfirmedReleaseWithMinHold(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run --ttl 30s --min-hold 50m k -- sleep")
+		s.Pause()
+		c.finish <- job.Outcome{TermRequested: true}
+		c.wait(0).reports("…it will expire within 30s, or when its minimum hold ends")
+	})
+}
+
+func TestFailureAfterTheStart(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run k -- sleep")
+		c.jobErr = errors.New("unknown status")
+		c.finish <- job.Outcome{}
+		c.wait(126).reports("sleep: unknown status")
+	})
+}
+
 func TestJobTerminatedByLeaseExpiry(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run k -- sleep")
 		c.finish <- job.Outcome{LeaseEnded: true, TermRequested: true}
 		c.wait(exitLost).reports(`lock "k": the lease was about to expire, ` +
-			`because Redis did not renew it; the command was terminated`)
+			`because no renewal was confirmed in time; the command was terminated`)
 
 		c = begin(t, s, "run k -- sleep")
 		c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}

@@ -63,11 +63,8 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 			}
 			return nil
 		case err == nil:
-			if outer.holds(status) {
-				warnNested(cmd.ErrOrStderr(), key)
-				outer = nil
-			}
-			last, wasBusy = stillHeldError(status, limit), true
+			outer.warnOnce(cmd.ErrOrStderr(), status)
+			last, wasBusy = busyError{status: status, seen: time.Now(), limit: limit}, true
 			log.Info("not free", "key", key, "mode", status.Mode, "waiting", len(status.Waiting))
 		case ctx.Err() != nil:
 			return exitFor(last)
@@ -95,18 +92,24 @@ func withOptionalTimeout(
 	return context.WithCancel(ctx)
 }
 
-// stillHeldError returns the error for a wait that times out while the lock is busy.
-func stillHeldError(s warlock.Status, limit time.Duration) error {
-	text := "others are waiting for it"
-	if len(s.Holders) > 0 {
-		text = "held by " + holderText(s.Holders[0])
-	}
-	return busyError(fmt.Sprintf("lock %q is still busy after %v: %s", s.Key, limit, text))
+// A busyError reports a wait that timed out while the lock was busy. It has the exit status of
+// warlock.ErrNotAcquired, but not its text.
+type busyError struct {
+	status warlock.Status
+	seen   time.Time // when Redis replied with status
+	limit  time.Duration
 }
 
-// A busyError has the exit status of warlock.ErrNotAcquired, but not its text.
-type busyError string
-
-func (e busyError) Error() string { return string(e) }
+func (e busyError) Error() string {
+	text := "others are waiting for it"
+	if len(e.status.Holders) > 0 {
+		text = "held by " + holderText(e.status.Holders[0])
+	}
+	if age := time.Since(e.seen); age > outageDelay { // the lock may be free by now
+		return fmt.Sprintf("lock %q was busy when Redis last replied, %v ago: %s",
+			e.status.Key, age.Round(time.Second), text)
+	}
+	return fmt.Sprintf("lock %q is still busy after %v: %s", e.status.Key, e.limit, text)
+}
 
 func (busyError) Unwrap() error { return warlock.ErrNotAcquired }

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -209,7 +210,10 @@ func (a address) dialer(config *tls.Config, timeout time.Duration) DialFunc {
 	if config == nil {
 		return a.dial
 	}
-	dial := tlsDialer{a.tls, config, cmp.Or(timeout, defaultDialTimeout)}.dial
+	dial := tlsDialer{
+		settings: a.tls, config: config, timeout: cmp.Or(timeout, defaultDialTimeout),
+		answered: new(atomic.Bool),
+	}.dial
 	if a.watch != nil {
 		return a.watch.watching(dial)
 	}

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -22,6 +23,7 @@ type tlsDialer struct {
 	settings tlsSettings
 	config   *tls.Config // from the URL; its ServerName is the URL's host, if it has only one
 	timeout  time.Duration
+	answered *atomic.Bool // a server has answered a handshake, so the scheme is right
 }
 
 // dial returns a connection on which each side has accepted the other's certificate. If
@@ -33,9 +35,11 @@ func (d tlsDialer) dial(ctx context.Context, network, addr string) (net.Conn, er
 		defer cancel()
 	}
 	conn, asked, err := d.handshake(ctx, network, addr, tls.VersionTLS13)
-	if errors.Is(err, context.DeadlineExceeded) { // a plaintext server never replies
-		return nil, fmt.Errorf("TLS connection to %s timed out (use redis:// instead of "+
-			"rediss:// if the port does not use TLS): %w", addr, err)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, d.timedOut(addr, err)
+	}
+	if err == nil || errors.As(err, new(*CertificateError)) {
+		d.answered.Store(true)
 	}
 	if err != nil || !asked || conn.(*tls.Conn).ConnectionState().Version < tls.VersionTLS13 {
 		return conn, err
@@ -57,6 +61,16 @@ func (d tlsDialer) dial(ctx context.Context, network, addr string) (net.Conn, er
 		err = verdict
 	}
 	return nil, err
+}
+
+// timedOut explains err, a timeout of handshake. A plaintext server accepts the connection and
+// never replies, so the scheme is in doubt only if that is all that has been seen.
+func (d tlsDialer) timedOut(addr string, err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); d.answered.Load() || ok && op.Op == "dial" {
+		return fmt.Errorf("TLS connection to %s timed out: %w", addr, err)
+	}
+	return fmt.Errorf("TLS connection to %s timed out (use redis:// instead of "+
+		"rediss:// if the port does not use TLS): %w", addr, err)
 }
 
 // handshake connects to addr, and reports whether the server asked for a certificate.
@@ -110,8 +124,11 @@ func (d tlsDialer) verify(addr string, names []string, chain []*x509.Certificate
 	}
 	if _, err := chain[0].Verify(options); err != nil {
 		advice := "set " + d.settings.caCert.name + " to a file that includes its CA"
-		if e := (x509.CertificateInvalidError{}); errors.As(err, &e) && e.Reason == x509.Expired {
+		switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {
+		case ok && invalid.Reason == x509.Expired:
 			advice = "check the clock, and renew it or the CA in " + d.settings.caCert.name
+		case ok && invalid.Reason == x509.IncompatibleUsage:
+			advice = "reissue it for server authentication"
 		}
 		return &CertificateError{addr, "has a certificate that cannot be verified", err, advice}
 	}

@@ -46,7 +46,11 @@ func (s *Server) breakLock(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), breakTimeout)
 	defer cancel()
 	result := s.releaseAll(ctx, key, ids)
-	s.Logger.Info("lock broken from the web page", "key", key, "from", r.RemoteAddr,
+	event := "lock broken from the web page"
+	if len(result.Freed) == 0 {
+		event = "attempt to break a lock from the web page"
+	}
+	s.Logger.Info(event, "key", key, "from", r.RemoteAddr,
 		"freed", result.Freed, "not held", result.NotHeld, "unknown", result.Unknown)
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(encode(result)) // the client may have disconnected

@@ -61,7 +61,8 @@ func TestBreakNeverFreesANewerHolder(t *testing.T) {
 		if id := holderID(t, on, key); id == seen || !strings.Contains(id, "web-2/2") {
 			t.Errorf("%q holds the lock", id)
 		}
-		if log := s.log.String(); !strings.Contains(log, key) {
+		if log := s.log.String(); !strings.Contains(log, key) ||
+			strings.Count(log, "lock broken") != 1 {
 			t.Errorf("the log is %s", log)
 		}
 	})
@@ -85,6 +86,9 @@ func TestBreakIsUnknownWithoutRedis(t *testing.T) {
 		on.Kill()
 		if b := s.postBreak(breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
 			t.Errorf("%+v", b)
+		}
+		if log := s.log.String(); !strings.Contains(log, "attempt to break a lock") {
+			t.Errorf("the log is %s", log)
 		}
 	})
 }

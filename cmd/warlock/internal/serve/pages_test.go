@@ -130,6 +130,19 @@ func testBreak(p *tab, on *redistest.Server) {
 	p.click("#ask-break")
 	p.shows("#result", "Nothing to release for web-1/1: no longer a holder.")
 
+	// A proxy that gives up does not know what the server has done.
+	p.eval(`(() => {
+		const real = fetch;
+		window.fetch = async () => {
+			window.fetch = real;
+			return new Response("", { status: 504 });
+		};
+	})()`)
+	p.click("#break")
+	p.click("#ask-break")
+	p.shows("#result", "The request failed with status 504. "+
+		"The lock may or may not have been broken.")
+
 	p.click("#break")
 	p.click("#ask-break")
 	p.shows("#result", "Released the lock held by web-2/2.")

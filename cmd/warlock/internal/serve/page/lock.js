@@ -96,6 +96,11 @@ async function breakLock(seen) {
 			},
 			body: [`key=${key}`, ...seen.map((h) => `id=${h.ref}`)].join("&"),
 		});
+		if (response.status >= 500) { // from a proxy, which may have passed the request on
+			setText(result, `The request failed with status ${response.status}. ` +
+				"The lock may or may not have been broken.");
+			return;
+		}
 		if (!response.ok) {
 			setText(result, `Could not break the lock: ${(await response.text()).trim()}.`);
 			return;
