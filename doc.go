@@ -25,6 +25,12 @@
 //
 // The [guide] has complete programs for common tasks.
 //
+// # Contexts
+//
+// A request to Redis can outlive the call that made it, and the client's hooks
+// may then still read the values of the call's context. So never pass a context
+// that is pooled and reused, such as a *gin.Context; pass c.Request.Context().
+//
 // # Leases
 //
 // A held lock is a lease: a Redis key that expires after a time to live (TTL).

@@ -25,6 +25,7 @@ var (
 	// wait ends during an outage, its error matches ErrUnavailable as well as the
 	// context's error, so test for ErrUnavailable first. It replaces
 	// ErrNotAcquired if WithRetry or WithMaxWait reaches its limit in an outage.
+	// A canceled call reports it only if Redis is known to have failed.
 	ErrUnavailable = lock.ErrUnavailable
 
 	// ErrNotDurable means that too few replicas acknowledged the lock in time

@@ -65,6 +65,7 @@ type Driver interface {
 	Masters(ctx context.Context) ([]Driver, error)
 	ReloadSlots()
 	Unreachable(key string) error
+	MayMismatchTLS() bool
 	HasConnection(key string) bool
 	Closed(key string) bool
 

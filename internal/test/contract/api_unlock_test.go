@@ -27,6 +27,17 @@ func TestUnlockOfUnlocked(t *testing.T) {
 	})
 }
 
+// Another Mutex with the same key does not hold the lock, and the panic says so.
+func TestUnlockOfAnotherLockWithTheSameKey(t *testing.T) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		client := s.Client()
+		first, second := newLocker(client, locktest.LongTTL), newLocker(client, locktest.LongTTL)
+		first.Lock()
+		locktest.Contains(t, locktest.PanicText(second.Unlock), "another one with the same key")
+		locktest.MustUnlock(t, first)
+	})
+}
+
 // Holding a lock does not permit an unlock in the other mode or of another ID.
 func TestUnlockWrongModeOrID(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -93,7 +93,11 @@ func (c blockingCall) onFrozenServer(
 		ctx := newContext(t)
 		err := returnsAfter(ctx, t, want, call)
 		<-ctx.Done() // the connection's deadline may fire first, at the same instant
-		mustMatch(t, err, ctx.Err(), warlock.ErrUnavailable)
+		if ctx.Err() == context.Canceled { // before the reply was overdue
+			wantOnly(t, err, context.Canceled)
+		} else {
+			mustMatch(t, err, ctx.Err(), warlock.ErrUnavailable)
+		}
 		locktest.Contains(t, err.Error(), `"invoice:4`)
 		s.Resume()
 		if !c.holds {

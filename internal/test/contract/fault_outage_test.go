@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -107,6 +108,46 @@ func TestErrorsNameTLS(t *testing.T) {
 					warlock.WithLogger(log.Logger()), warlock.WithMaxWait(2*time.Second))
 				locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "TLS?")
 				locktest.Contains(t, log.String(), "TLS?")
+			})
+		})
+	}
+}
+
+// TLS is not in question once the client has had a reply, even if only to the program's commands.
+func TestErrorsDoNotNameTLSAfterAReply(t *testing.T) {
+	for name, c := range map[string]struct {
+		tls  *tls.Config // the test's dialer ignores it
+		dial redistest.DialFunc
+	}{
+		"the server hangs": {new(tls.Config), func(ctx context.Context, _, _ string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}},
+		"the server hangs up": {nil, func(context.Context, string, string) (net.Conn, error) {
+			conn, _ := net.Pipe()
+			return closedByServer{conn}, nil
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client(retryAtOnce, func(o *redis.Options) { o.TLSConfig = c.tls })
+				var failing atomic.Bool
+				client.AddHook(redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
+					return func(ctx context.Context, network, addr string) (net.Conn, error) {
+						if failing.Load() {
+							return c.dial(ctx, network, addr)
+						}
+						return next(ctx, network, addr)
+					}
+				}})
+				mustMatch(t, client.Ping(t.Context()).Err(), nil)
+				failing.Store(true)
+				s.Link.HangUp()
+				err := mutexOf(client).LockContext(deadlineIn(t, 2*time.Second))
+				mustMatch(t, err, warlock.ErrUnavailable)
+				if strings.Contains(err.Error(), "TLS?") {
+					t.Errorf("the error is %q", err)
+				}
 			})
 		})
 	}

@@ -1,0 +1,30 @@
+package redistest
+
+import "github.com/redis/go-redis/v9"
+
+// redis60 shadows a script's redis with one that spoils the options that came with Redis 6.2, so
+// that the server reports a syntax error.
+const redis60 = `
+local added = {SET = {GET = true, PXAT = true}, ZADD = {GT = true, LT = true}}
+local function without_added(call)
+  return function(...)
+    local args = {...}
+    for i = 3, #args do
+      if added[args[1]] and added[args[1]][args[i]] then
+        return call('SET', args[2], '', 'UNKNOWN')
+      end
+    end
+    return call(...)
+  end
+end
+local redis = {
+  call = without_added(redis.call), pcall = without_added(redis.pcall),
+  error_reply = redis.error_reply,
+}
+`
+
+// AsRedis60 makes the scripts of client fail where they would on Redis 6.0, and returns client.
+func AsRedis60(client *redis.Client) *redis.Client {
+	ChangeScripts(client, func(source string) string { return redis60 + source })
+	return client
+}
