@@ -68,6 +68,39 @@ func TestDocumentedACLSuffices(t *testing.T) {
 	})
 }
 
+// The commands in operations.md let an existing user lock, and take no right away.
+func TestDocumentedACLOnlyAddsRights(t *testing.T) {
+	for name, rights := range map[string][]string{
+		"some rights": {"~data:*", "resetchannels", "&news", "+@list", "+publish"},
+		"all rights":  {"~*", "&*", "+@all"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				locktest.SetUser(s, append(rights, "on", ">"+locktest.Password)...)
+				for _, rules := range locktest.DocumentedACLCommands(t, aclRoot) {
+					err := s.Admin.ACLSetUser(t.Context(), locktest.User, rules...).Err()
+					if err != nil && !strings.Contains(err.Error(), "after the * pattern") {
+						t.Fatal(err)
+					}
+				}
+				client := s.Client(asACLUser)
+				mustMatch(t, client.RPush(t.Context(), "data:1", 1).Err(), nil)
+				mustMatch(t, client.Publish(t.Context(), "news", 1).Err(), nil)
+
+				holder := mutexOf(s.Client())
+				holder.Lock()
+				done := goCall(t.Context(), doing(mutexOf(client).Do))
+				waitSubscribed(t, s, 1)
+				holder.Unlock()
+				succeedsAtOnce(t, s, done, "the user is notified")
+				if denials := s.Do("ACL", "LOG").([]any); len(denials) > 0 {
+					t.Errorf("ACL LOG: %v", denials)
+				}
+			})
+		})
+	}
+}
+
 // With any one command removed from the ACL in operations.md, each call either
 // works or names that command. systemtest covers commands that need several nodes.
 func TestDeniedCommandsAreNamed(t *testing.T) {

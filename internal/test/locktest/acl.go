@@ -3,6 +3,7 @@ package locktest
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,30 +21,41 @@ const (
 	ACLQuorum   = "a quorum"
 )
 
-// DocumentedACL returns the ACL rules in operations.md, followed by the rules
-// in the given table rows. root is the path of the repository. It substitutes
-// Prefix for the page's prefix, as the page tells its readers to.
-func DocumentedACL(t testing.TB, root string, rows ...string) (rules []string) {
+// DocumentedACL returns the rules for a user who has only the rights in operations.md, and those
+// in the given rows of its table. root is the path of the repository.
+func DocumentedACL(t testing.TB, root string, rows ...string) []string {
+	t.Helper()
+	rules := []string{"on", ">" + Password, "resetkeys", "resetchannels", "-@all"}
+	rules = append(rules, slices.Concat(DocumentedACLCommands(t, root)...)...)
+	for _, row := range rows {
+		pattern := regexp.QuoteMeta("| "+row+" | `") + "(.*)` \\|"
+		rules = append(rules, documentedRules(t, root, pattern)[0]...)
+	}
+	return rules
+}
+
+// DocumentedACLCommands returns the rules of each ACL SETUSER in operations.md.
+func DocumentedACLCommands(t testing.TB, root string) [][]string {
+	t.Helper()
+	return documentedRules(t, root, "ACL SETUSER "+User+" (.*)")
+}
+
+// documentedRules returns the rules in each line of operations.md that matches pattern. It
+// substitutes Prefix for the page's prefix, as the page tells its readers to.
+func documentedRules(t testing.TB, root, pattern string) (lines [][]string) {
 	t.Helper()
 	page, err := os.ReadFile(root + "/docs/operations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	patterns := []string{"ACL SETUSER " + User + " (.*)"}
-	for _, row := range rows {
-		patterns = append(patterns, regexp.QuoteMeta("| "+row+" | `")+"(.*)` \\|")
+	substitute := strings.NewReplacer(`\|`, "|", "lock:*", Prefix+"*")
+	for _, match := range regexp.MustCompile("(?m)^"+pattern+"$").FindAllSubmatch(page, -1) {
+		lines = append(lines, strings.Fields(substitute.Replace(string(match[1]))))
 	}
-	for _, pattern := range patterns {
-		match := regexp.MustCompile("(?m)^" + pattern + "$").FindSubmatch(page)
-		if match == nil {
-			t.Fatalf("no line of operations.md matches %s", pattern)
-		}
-		rules = append(rules, strings.Fields(strings.ReplaceAll(string(match[1]), `\|`, "|"))...)
+	if lines == nil {
+		t.Fatalf("no line of operations.md matches %s", pattern)
 	}
-	for i := range rules {
-		rules[i] = strings.Replace(rules[i], "lock:*", Prefix+"*", 1)
-	}
-	return rules
+	return lines
 }
 
 // SetUser creates or changes User on s.
