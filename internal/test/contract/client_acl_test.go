@@ -93,9 +93,7 @@ func TestDocumentedACLOnlyAddsRights(t *testing.T) {
 				waitSubscribed(t, s, 1)
 				holder.Unlock()
 				succeedsAtOnce(t, s, done, "the user is notified")
-				if denials := s.Do("ACL", "LOG").([]any); len(denials) > 0 {
-					t.Errorf("ACL LOG: %v", denials)
-				}
+				(&aclCase{t: t, servers: []*redistest.Server{s}}).checkNothingDenied()
 			})
 		})
 	}

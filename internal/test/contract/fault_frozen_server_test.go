@@ -93,7 +93,7 @@ func (c blockingCall) onFrozenServer(
 		ctx := newContext(t)
 		err := returnsAfter(ctx, t, want, call)
 		<-ctx.Done() // the connection's deadline may fire first, at the same instant
-		if ctx.Err() == context.Canceled { // before the reply was overdue
+		if ctx.Err() == context.Canceled && want < overdue {
 			wantOnly(t, err, context.Canceled)
 		} else {
 			mustMatch(t, err, ctx.Err(), warlock.ErrUnavailable)
