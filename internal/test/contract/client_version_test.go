@@ -1,14 +1,14 @@
 package contract_test
 
 import (
-	"context"
-	"fmt"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -38,17 +38,22 @@ func TestLockPanicsIfRedisIsTooOld(t *testing.T) {
 	})
 }
 
-// Lock waits through an unknown error only if its client has been served a lock. Loading another
-// script does not count.
+// Lock waits through an unknown error only if its client has been served a lock. Loading the script
+// that cleans up after a failed attempt does not count.
 func TestLoadingAScriptIsNotBeingServed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
-		mustMatch(t, warlock.Release(t.Context(), client, locktest.Key, "id"), warlock.ErrNotHeld)
-		s.Link.SetError("ERR something new")
-		m := warlock.NewMutex(client, locktest.Key, time.Minute)
-		err := locktest.WaitWithin(t, 4*time.Second, goCall(t.Context(), func(context.Context) error {
-			return fmt.Errorf("panic: %s", locktest.PanicText(m.Lock))
-		}), "Lock panics")
+		client := s.Client()
+		redistest.ChangeScripts(client, func(source string) string {
+			if protocol.ScriptFile(redis.NewScript(source).Hash()) == "server/acquire.lua" {
+				return "return redis.error_reply('ERR something new')"
+			}
+			return source
+		})
+		m := mutexOf(client)
+		m.TryLock()
+		s.WaitIdle()
+		panicked := locktest.Go(func() error { return errors.New(locktest.PanicText(m.Lock)) })
+		err := locktest.WaitWithin(t, 4*time.Second, panicked, "Lock panics")
 		locktest.Contains(t, err.Error(), "something new")
 	})
 }
