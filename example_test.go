@@ -312,7 +312,7 @@ func ExampleLease_Fence() {
 	// Output:
 	// the next holder writes: true
 	// the paused holder writes: false
-	// warlock: lease lost: Redis no longer has it, as after a deletion, eviction, restart or failover (unlock "lock:invoice:42")
+	// warlock: lease lost: Redis no longer has it, as after a release by ID, deletion, eviction, restart or failover (unlock "lock:invoice:42")
 }
 
 func ExampleWithRetry() {
@@ -358,7 +358,7 @@ func ExampleRelease() {
 	fmt.Println(mu.UnlockContext(context.Background()))
 	// Output:
 	// <nil>
-	// warlock: lease lost: Redis no longer has it, as after a deletion, eviction, restart or failover (unlock "lock:invoice:42")
+	// warlock: lease lost: Redis no longer has it, as after a release by ID, deletion, eviction, restart or failover (unlock "lock:invoice:42")
 }
 
 func ExampleRWMutex() {

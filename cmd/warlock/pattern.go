@@ -12,17 +12,18 @@ import (
 // isFree reports whether a lock has neither holders nor waiters.
 func isFree(s warlock.Status) bool { return s.Mode == warlock.ModeFree && len(s.Waiting) == 0 }
 
-// patternHint returns a hint if s is free and its key looks like a glob pattern, and otherwise
-// "". Such a key is legal, but the user may conclude that all matching locks are free.
+// patternHint returns a hint if s is free and its key has a *, and otherwise "". Such a key is
+// legal, but the user may conclude that all matching locks are free. The other characters of a
+// pattern are common in real keys, such as URLs.
 func patternHint(s warlock.Status) string {
-	if !isFree(s) || !strings.ContainsAny(s.Key, "*?[") {
+	if !isFree(s) || !strings.Contains(s.Key, "*") {
 		return ""
 	}
 	args := shellQuote(s.Key)
 	if strings.HasPrefix(s.Key, "-") {
 		args = "-- " + args
 	}
-	return "KEY is not a pattern: to list matching locks, use warlock ls " + args
+	return "KEY is taken literally: to list matching locks, use warlock ls " + args
 }
 
 // printPatternHint prints the patternHint of s, if it has one.

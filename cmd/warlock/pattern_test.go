@@ -7,7 +7,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-const hintStart = "KEY is not a pattern: to list matching locks, use warlock ls "
+const hintStart = "KEY is taken literally: to list matching locks, use warlock ls "
 
 func TestFreeKeyThatLooksLikeAPattern(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -32,14 +32,14 @@ func TestKeyInUseIsNotTakenForAPattern(t *testing.T) {
 		time.Sleep(time.Second)
 		m.Unlock()
 		c.wait(0).prints("")
+		begin(t, s, "wait lock:http://[::1]/?a=1").wait(0).prints("")
 	})
 }
 
 func TestPatternIsQuotedForAShell(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for key, want := range map[string]string{
-			"k?":           `'k?'`,
-			"k[12]":        `'k[12]'`,
+			"k[12]?*":      `'k[12]?*'`,
 			`größe $a "\*`: `'größe $a "\*'`,
 			"it's*":        `'it'\''s*'`,
 			"-k*":          `-- '-k*'`,

@@ -38,6 +38,9 @@ func newService(
 	return s
 }
 
+// statusClientHungUp is what nginx logs if a client leaves before the response.
+const statusClientHungUp = 499
+
 func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
 	err := s.invoices.Do(r.Context(), id, func(ctx context.Context) error { return s.pay(ctx, id) })
@@ -54,6 +57,8 @@ func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, warlock.ErrUnavailable), errors.Is(err, warlock.ErrLeaseLost):
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, "try again later", http.StatusServiceUnavailable)
+	case r.Context().Err() != nil && errors.Is(err, context.Canceled):
+		w.WriteHeader(statusClientHungUp) // only for logs and metrics
 	default:
 		http.Error(w, "the payment failed", http.StatusInternalServerError)
 	}

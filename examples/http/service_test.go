@@ -91,6 +91,18 @@ func TestPayWhileRedisIsDown(t *testing.T) {
 	})
 }
 
+// A client that hangs up is not a failure of the service.
+func TestPayThatIsCanceled(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		s, _ := start(t, r, paid)
+		ctx, hangUp := context.WithCancel(t.Context())
+		hangUp()
+		resp := httptest.NewRecorder()
+		s.ServeHTTP(resp, httptest.NewRequestWithContext(ctx, "POST", "/invoices/42/pay", nil))
+		want(t, resp, statusClientHungUp, "")
+	})
+}
+
 func TestPayThatFails(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, func(context.Context, string) error { return errors.New("no money") })

@@ -33,7 +33,7 @@ func TestUnlockOfAnotherLockWithTheSameKey(t *testing.T) {
 		client := s.Client()
 		first, second := newLocker(client, locktest.LongTTL), newLocker(client, locktest.LongTTL)
 		first.Lock()
-		locktest.Contains(t, locktest.PanicText(second.Unlock), "another one with the same key")
+		locktest.Contains(t, locktest.PanicText(second.Unlock), "another mutex with the same key")
 		locktest.MustUnlock(t, first)
 	})
 }

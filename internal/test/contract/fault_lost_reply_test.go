@@ -76,7 +76,7 @@ func TestCanceledWaitReportsLastError(t *testing.T) {
 		})
 		err := returnsAfter(canceledIn(t, maxPoll), t, maxPoll, m.LockContext)
 		mustMatch(t, err, context.Canceled, io.EOF)
-		locktest.Contains(t, err.Error(), "the last attempt failed")
+		locktest.Contains(t, err.Error(), "(last attempt: ")
 		s.Link.InjectFaults(nil)
 		redistest.Within(t, client.Options().ReadTimeout, keyIsGone(s),
 			"the ID is released when its request has failed")

@@ -52,6 +52,47 @@ func TestPromiseCancellationIsNotAnOutage(t *testing.T) {
 	}
 }
 
+// A canceled call reports an outage once a majority refuses connections, or owes a reply.
+func TestCancellationWithoutAMajority(t *testing.T) {
+	for name, fail := range map[string]func(*redistest.Link){
+		"down": (*redistest.Link).Down, "frozen": (*redistest.Link).Freeze,
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p := s.process()
+				warmUp(t, p.mutex())
+				for _, link := range p.links[1:] {
+					fail(link)
+					defer link.Thaw()
+				}
+				var err error
+				for range 2 { // the first leaves a request without a reply
+					ctx, cancel := context.WithCancel(t.Context())
+					time.AfterFunc(50*ms, cancel)
+					err = p.mutex().LockContext(ctx)
+					time.Sleep(time.Second)
+				}
+				if !errors.Is(err, context.Canceled) || !errors.Is(err, warlock.ErrUnavailable) {
+					t.Errorf("got %v, want a cancellation and an outage", err)
+				}
+			})
+		})
+	}
+}
+
+// The log names the version that one old server lacks.
+func TestOneServerTooOld(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, log := s.process(), new(redistest.Log)
+		redistest.AsRedis60(p.clients[0].(*redis.Client))
+		m := p.mutex(warlock.WithLogger(log.Logger()))
+		for range 4 {
+			warmUp(t, m)
+		}
+		locktest.Contains(t, log.String(), "is not voting", "locks need Redis 6.2")
+	})
+}
+
 // On Redis 6.0, every call fails with an error that names the version needed.
 func TestRedisTooOld(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {

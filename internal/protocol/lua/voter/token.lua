@@ -43,7 +43,7 @@ local hand_off_time = proposed > 0 and math.min(proposed, now) or now
 -- waiter of an older version reserves tokens. All others have the reserve 00, which an
 -- older script reads as none, and are notified of the floor too.
 --
--- GET makes Redis 6.0 fail its first grant, instead of only when the lock is contended.
+-- GET makes Redis 6.0 fail its first grant, instead of only some later requests.
 local function next_token(fence_ttl, reserve)
   local highest = proposed + reserve
   if highest <= fence then -- a repair
