@@ -132,8 +132,7 @@ func TestCancellationWhileRedisHangs(t *testing.T) {
 	eachFirstCall(t, func(t *testing.T, s *redistest.Server, prepare newCall) {
 		client := s.Client()
 		other := warlock.NewMutex(client, "other", time.Minute)
-		other.Lock()
-		other.Unlock()
+		locktest.LockOnce(t, other)
 		s.Link.Freeze()
 		defer s.Link.Thaw()
 		mustMatch(t, other.LockContext(canceledIn(t, overdue)), warlock.ErrUnavailable)
