@@ -195,10 +195,9 @@ const (
 // Such a lease is lost if one server fails. Only the simulation records shortfalls.
 func checkBareMajority(h *History) []Violation {
 	f := &Findings{Checker: "bare majority"}
-	found := make(map[string]bool)
+	limit, found := bareSlack+h.roundTrips(bareTrips), make(map[string]bool)
 	for _, s := range h.Shortfalls {
 		granted := h.firstGranted[s.ID]
-		limit := h.bareLimit(granted)
 		late := s.At.Since(granted) > limit && s.At.Since(max(h.vacated(s), h.extended(s))) > limit
 		if late && !found[s.ID] && h.healthyBetween(granted, s.At) {
 			found[s.ID] = true
@@ -207,16 +206,6 @@ func checkBareMajority(h *History) []Violation {
 		}
 	}
 	return f.Violations
-}
-
-// bareLimit returns how long a lease may be missing on a server. If an earlier fault has silenced
-// a waiter's subscription there, the waiter learns of its vote only when it refreshes its place.
-func (h *History) bareLimit(granted Instant) time.Duration {
-	limit := bareSlack + h.roundTrips(bareTrips)
-	if h.exemptAnywhere(DelaysMessages|HitsMinority, granted.Add(-resubscribeTime), granted) {
-		limit += h.TTL / 3
-	}
-	return limit
 }
 
 // extended returns when the renewal was sent without which s's lease would have expired by then,

@@ -152,14 +152,6 @@ func TestIdleLockOfANewQuorum(t *testing.T) {
 	}
 }
 
-// lacksAfterFault is like lacks, if a server's fault has ended the given time before the start.
-func lacksAfterFault(ago, when int) func(*builder) {
-	return func(h *builder) {
-		h.fault(HitsMinority, everywhere, AllKeys, -ago-100, -ago)
-		h.lacks(when)
-	}
-}
-
 func TestBareMajority(t *testing.T) {
 	bare := []string{"bare majority"}
 	runCases(t, map[string]testCase{
@@ -194,9 +186,6 @@ func TestBareMajority(t *testing.T) {
 			h.fault(HitsMinority, everywhere, AllKeys, 0, 200)
 			h.lacks(100)
 		}, nil},
-		"until the refresh of a waiter that may not be subscribed": {lacksAfterFault(19000, 359), nil},
-		"for longer than that refresh":                             {lacksAfterFault(19000, 360), bare},
-		"when that waiter has resubscribed":                        {lacksAfterFault(20000, 27), bare},
 		"before a server has a fault": {func(h *builder) {
 			h.fault(HitsMinority, everywhere, AllKeys, 101, 200)
 			h.lacks(100)
