@@ -72,10 +72,26 @@ func (h *History) firstSent(q *Request) Instant {
 	for _, b := range h.Requests { // in send order
 		if q.Position != 0 && b.GotPosition == q.Position && b.Process == q.Process &&
 			b.Key == q.Key {
-			return b.Sent
+			return h.unansweredSince(b)
 		}
 	}
 	return q.Sent
+}
+
+// unansweredSince returns when the first of the unanswered requests was sent that q repeats, or
+// else when q was. That one may have run, and got the position that q's reply names.
+func (h *History) unansweredSince(q *Request) Instant {
+	since := q.Sent
+	for _, b := range slices.Backward(h.Requests) {
+		if b.ID != q.ID || b.Script != Acquire || b.Sent >= q.Sent {
+			continue
+		}
+		if b.Outcome != Unknown {
+			break
+		}
+		since = b.Sent
+	}
+	return since
 }
 
 // followsReader reports whether q, a reader's first request, may have a position: one that
