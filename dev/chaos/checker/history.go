@@ -42,8 +42,9 @@ type History struct {
 	Events      []*Event // chronological; only from processes with an Observer
 	Began       Instant
 
-	Shortfalls []Shortfall // chronological; quorum runs only
-	LostVotes  []LostVote
+	Shortfalls     []Shortfall // chronological; quorum runs only
+	LostVotes      []LostVote
+	MissedHandOffs []MissedHandOff
 
 	// ServersWatched says that Occupancies is complete. Only then does the model check refusals.
 	ServersWatched bool

@@ -1,6 +1,9 @@
 package checker
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // permit is like holds, but for a permit.
 func (b *builder) permit(limit, process, called, granted, unlock int, token int64) *Op {
@@ -30,6 +33,19 @@ func requeued(process int, position int64) func(*builder) {
 		first := len(h.Requests)
 		h.permit(2, 1, 60, 101, 200, 20)
 		h.Requests[first].Position = position
+	}
+}
+
+// requeuedLate is like requeued, but position 7 is in the reply to a repetition, sent at 55.
+// The request at 5 has the given outcome.
+func requeuedLate(first Outcome) func(*builder) {
+	return func(h *builder) {
+		requeued(1, 7)(h)
+		earlier := h.Requests[slices.IndexFunc(h.Requests, func(q *Request) bool {
+			return q.ID == "earlier"
+		})]
+		earlier.Outcome, earlier.GotPosition = first, 0
+		h.request(&Op{Process: 1, ID: earlier.ID}, Acquire, 55, No).GotPosition = 7
 	}
 }
 
@@ -147,6 +163,8 @@ var permitCases = map[string]testCase{
 	"a new ID with the position of an old one":      {requeued(1, 7), nil},
 	"a new ID without a position":                   {requeued(1, 0), []string{"order"}},
 	"a new ID with the position of another process": {requeued(3, 7), []string{"order"}},
+	"a position whose first reply was lost":         {requeuedLate(Unknown), nil},
+	"a position that only a later request got":      {requeuedLate(No), []string{"order"}},
 	"a TryLock that gets no free permit": {func(h *builder) {
 		h.Permits = 2
 		h.permit(2, 0, 0, 1, 100, 10)

@@ -126,6 +126,14 @@ type Shortfall struct {
 	At          Instant
 }
 
+// A MissedHandOff records that a quorum server handed a lock off to a waiter, and that the
+// network discarded the notification.
+type MissedHandOff struct {
+	ID     string // the waiter's
+	Server int
+	At     Instant
+}
+
 // A LostVote records that a server lost its data while it had a lease, or a vote for one.
 type LostVote struct {
 	ID     string
@@ -198,7 +206,8 @@ func checkBareMajority(h *History) []Violation {
 	limit, found := bareSlack+h.roundTrips(bareTrips), make(map[string]bool)
 	for _, s := range h.Shortfalls {
 		granted := h.firstGranted[s.ID]
-		late := s.At.Since(granted) > limit && s.At.Since(max(h.vacated(s), h.extended(s))) > limit
+		late := s.At.Since(granted) > limit &&
+			s.At.Since(max(h.vacated(s), h.extended(s), h.discovered(s))) > limit
 		if late && !found[s.ID] && h.healthyBetween(granted, s.At) {
 			found[s.ID] = true
 			f.Add(s.Key, "server %d did not have the lease %s, %v after its grant",
@@ -206,6 +215,28 @@ func checkBareMajority(h *History) []Violation {
 		}
 	}
 	return f.Violations
+}
+
+// discovered returns when a waiter that missed a hand-off by the server of s could learn of it,
+// or 0. It cannot return that vote before its next request, which is due in a third of a TTL.
+func (h *History) discovered(s Shortfall) (at Instant) {
+	for _, m := range h.MissedHandOffs {
+		if m.Server != s.Server || m.At > s.At || m.ID == s.ID {
+			continue
+		}
+		var due Instant
+		for _, q := range h.Requests { // in send order
+			switch {
+			case q.ID != m.ID || q.Key != s.Key || q.Server != m.Server:
+			case q.Sent <= m.At:
+				due = m.At.Add(h.ttlOf(q) / 3)
+			default:
+				due = min(due, q.Sent)
+			}
+		}
+		at = max(at, due)
+	}
+	return at
 }
 
 // extended returns when the renewal was sent without which s's lease would have expired by then,

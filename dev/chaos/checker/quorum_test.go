@@ -97,6 +97,20 @@ func lacksAfterRenewal(renewed, when int) func(*builder) {
 	}
 }
 
+// lacksUnheard is like lacks. A rival that queued on every server misses the hand-off of the given
+// one at 1 ms, and asks that server again at asked.
+func lacksUnheard(server, asked, when int) func(*builder) {
+	return func(h *builder) {
+		h.lacks(when)
+		rival := &Op{Process: 1, Slot: 1, ID: "rival"}
+		for server := range h.Servers {
+			h.onServer(server, rival, Acquire, 0, No)
+		}
+		h.onServer(server, rival, Acquire, asked, Unknown)
+		h.MissedHandOffs = []MissedHandOff{{ID: rival.ID, Server: server, At: at(1)}}
+	}
+}
+
 // A refused repair does not exempt a lease that expires or is taken away.
 func TestRefusedRepairsExemptNothing(t *testing.T) {
 	runCases(t, map[string]testCase{
@@ -181,6 +195,17 @@ func TestBareMajority(t *testing.T) {
 		"after a release of another key": {func(h *builder) {
 			lacksBehind(0, 2, 50, 187)(h)
 			h.Requests[len(h.Requests)-1].Key = 1
+		}, bare},
+		"as long after a rival finds a missed hand-off": {lacksUnheard(2, 100, 125), nil},
+		"for longer after it finds it":                  {lacksUnheard(2, 100, 126), bare},
+		"until that rival's request is due":             {lacksUnheard(2, 900, 359), nil},
+		"after that request is overdue":                 {lacksUnheard(2, 900, 360), bare},
+		"after a missed hand-off of another server":     {lacksUnheard(1, 100, 27), bare},
+		"after a missed hand-off of another key": {func(h *builder) {
+			lacksUnheard(2, 100, 27)(h)
+			for _, q := range h.Requests[len(h.Requests)-4:] {
+				q.Key = 1
+			}
 		}, bare},
 		"while a server has a fault": {func(h *builder) {
 			h.fault(HitsMinority, everywhere, AllKeys, 0, 200)

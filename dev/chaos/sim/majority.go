@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"regexp"
 	"slices"
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
@@ -16,6 +17,22 @@ func (p *process) recordShortfalls(o *checker.Op) {
 			p.recorder.Shortfall(checker.Shortfall{ID: o.ID, Key: o.Key, Server: site,
 				At: p.now()})
 		}
+	}
+}
+
+// handOff matches a notification with an ID, a positive round and a token.
+var handOff = regexp.MustCompile(`(?m)^(\S+) [1-9]\d* \d+`)
+
+// recordMissedHandOffs records the hand-offs in a frame that the link discards.
+func (l *link) recordMissedHandOffs(p []byte) {
+	if !l.plan.Quorum || !isPush(p) {
+		return
+	}
+	l.world.mu.Lock()
+	defer l.world.mu.Unlock()
+	for _, match := range handOff.FindAllSubmatch(p, -1) {
+		missed := checker.MissedHandOff{ID: string(match[1]), Server: l.site, At: l.now()}
+		l.world.missed = append(l.world.missed, missed)
 	}
 }
 

@@ -198,7 +198,10 @@ func (e end) Carry(p []byte) {
 	case !e.handshakeDone[e.direction]:
 		e.handshakeLocked(p)
 		return
-	case e.adversary != nil && e.adversary.interceptLocked(e, p), e.blackholed:
+	case e.adversary != nil && e.adversary.interceptLocked(e, p):
+		return
+	case e.blackholed:
+		e.recordMissedHandOffs(p)
 		return
 	}
 	if e.direction == up && e.process.deferIfPaused(func() { e.Carry(p) }) {
@@ -218,7 +221,9 @@ func (e end) carryLocked(p []byte) {
 	switch f {
 	case lost: // and so is what follows, until the link breaks
 		e.blackholed = true
+		e.recordMissedHandOffs(p)
 	case dropped:
+		e.recordMissedHandOffs(p)
 	case cutBefore:
 		e.cutBeforeLocked()
 	case arrivesLate:

@@ -229,7 +229,7 @@ func leakedGoroutines(before int) []string {
 func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
 	h.Faults, h.Disconnects = append(h.Faults, w.faults...), w.disconnects
-	h.LostVotes = w.lostVotes
+	h.LostVotes, h.MissedHandOffs = w.lostVotes, w.missed
 	h.ServersWatched = true
 	for _, s := range w.servers {
 		h.Occupancies = append(h.Occupancies, s.occupancies...)

@@ -45,6 +45,7 @@ type world struct {
 	faults      []*checker.Fault
 	disconnects []checker.Disconnect
 	lostVotes   []checker.LostVote
+	missed      []checker.MissedHandOff
 	happened    map[string]int // injected faults, by kind
 	problems    []string       // found by watchQueues
 	closing     bool

@@ -86,4 +86,5 @@ var checkerLimits = []uint64{
 	462210999,   // a reader unlocks while its share is on its way to the next master
 	2484075949,  // a process's first lock waits for a server, while another has a grant
 	3745640131,  // a reader shares a position whose first reply was late
+	3112815819,  // a waiter misses one server's hand-off, on a subscription that died unnoticed
 }
