@@ -78,12 +78,12 @@ func (h *History) firstSent(q *Request) Instant {
 	return q.Sent
 }
 
-// unansweredSince returns when the first of the unanswered requests was sent that q repeats, or
-// else when q was. That one may have run, and got the position that q's reply names.
+// unansweredSince returns when q was first sent, counting the unanswered attempts just before it.
+// Any of them may have run, and got the position in q's reply.
 func (h *History) unansweredSince(q *Request) Instant {
 	since := q.Sent
 	for _, b := range slices.Backward(h.Requests) {
-		if b.ID != q.ID || b.Script != Acquire || b.Sent >= q.Sent {
+		if b.ID != q.ID || b.Server != q.Server || b.Script != Acquire || b.Sent >= q.Sent {
 			continue
 		}
 		if b.Outcome != Unknown {

@@ -195,3 +195,24 @@ var permitCases = map[string]testCase{
 }
 
 func TestPermitHistories(t *testing.T) { runCases(t, permitCases) }
+
+func TestUnansweredSince(t *testing.T) {
+	for name, c := range map[string]struct {
+		between Request // sent at 2, between an unanswered request and its repetition
+		want    int
+	}{
+		"another unanswered one": {Request{Script: Acquire, Outcome: Unknown}, 1},
+		"a refusal":              {Request{Script: Acquire, Outcome: No}, 3},
+		"another server's":       {Request{Script: Acquire, Outcome: No, Server: 1}, 1},
+		"another ID's":           {Request{Script: Acquire, Outcome: No, ID: "other"}, 1},
+		"a release":              {Request{Script: Release, Outcome: No}, 1},
+	} {
+		c.between.Sent = at(2)
+		first := &Request{Script: Acquire, Sent: at(1), Outcome: Unknown}
+		last := &Request{Script: Acquire, Sent: at(3), Outcome: No}
+		h := &History{Requests: []*Request{first, &c.between, last}}
+		if got := h.unansweredSince(last); got != at(c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, at(c.want))
+		}
+	}
+}

@@ -218,7 +218,7 @@ func checkBareMajority(h *History) []Violation {
 }
 
 // discovered returns when a waiter that missed a hand-off by the server of s could learn of it,
-// or 0. It cannot return that vote before its next request, which is due in a third of a TTL.
+// or 0. It cannot return that vote before its next request, due within a third of a TTL.
 func (h *History) discovered(s Shortfall) (at Instant) {
 	for _, m := range h.MissedHandOffs {
 		if m.Server != s.Server || m.At > s.At || m.ID == s.ID {

@@ -201,6 +201,18 @@ func TestBareMajority(t *testing.T) {
 		"until that rival's request is due":             {lacksUnheard(2, 900, 359), nil},
 		"after that request is overdue":                 {lacksUnheard(2, 900, 360), bare},
 		"after a missed hand-off of another server":     {lacksUnheard(1, 100, 27), bare},
+		"before a missed hand-off": {func(h *builder) {
+			lacksUnheard(2, 100, 27)(h)
+			h.MissedHandOffs[0].At = at(28)
+		}, bare},
+		"after the holder's own missed hand-off": {func(h *builder) {
+			lacksUnheard(2, 100, 27)(h)
+			h.MissedHandOffs[0].ID = h.Ops[0].ID
+		}, bare},
+		"after that rival has asked another server": {func(h *builder) {
+			lacksUnheard(2, 100, 125)(h)
+			h.onServer(1, &Op{Process: 1, Slot: 1, ID: "rival"}, Acquire, 50, Unknown)
+		}, nil},
 		"after a missed hand-off of another key": {func(h *builder) {
 			lacksUnheard(2, 100, 27)(h)
 			for _, q := range h.Requests[len(h.Requests)-4:] {

@@ -85,6 +85,6 @@ var checkerLimits = []uint64{
 	193764405,   // a late Extend reaches a distant server after the key has expired there
 	462210999,   // a reader unlocks while its share is on its way to the next master
 	2484075949,  // a process's first lock waits for a server, while another has a grant
-	3745640131,  // a reader shares a position whose first reply was late
+	3745640131,  // a reader shares a position whose first request got no reply
 	3112815819,  // a waiter misses one server's hand-off, on a subscription that died unnoticed
 }
