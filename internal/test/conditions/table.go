@@ -49,6 +49,9 @@ func forWays(c Condition, l Load) (rows []Row) {
 	return rows
 }
 
+// far is a sudden and steady delay, as after a change of route.
+func far(d time.Duration) Condition { return jitter(d, 10*ms).lasting(20 * second) }
+
 // slowRows have a Redis, or a way to it, that is slow however little the locks send.
 func slowRows() []Row {
 	burst := Load{Rate: 10, Burst: 500, BurstAfter: 3 * second, Deadline: second}
@@ -67,6 +70,9 @@ func slowRows() []Row {
 		{Condition: jitter(0, 60*ms), Load: Load{Deadline: 250 * ms}},
 		{Condition: jitter(0, 200*ms), Load: Load{Deadline: second}},
 		{Condition: jitter(80*ms, 30*ms), Load: Load{Deadline: 250 * ms}},
+		{Condition: far(600 * ms), Load: Load{Rate: 100, Deadline: 1500 * ms}},
+		{Condition: far(800 * ms), Load: Load{Way: Mutex, Rate: 100, Deadline: 2 * second}},
+		{Condition: far(800 * ms), Load: Load{Rate: 100, Deadline: 5 * second, Idle: 20}},
 		{Condition: wander(300 * ms), Load: Load{Deadline: 500 * ms, RoundTrip: 30 * ms}},
 		{Condition: packetLoss(1), Load: Load{Deadline: 100 * ms}},
 		{Condition: slowConnections(700 * ms), Load: Load{Deadline: second}},
@@ -91,7 +97,6 @@ func slowRows() []Row {
 // tightRows have replies that take more than half of the deadline.
 func tightRows() []Row {
 	coldBurst := Load{Rate: 10, Burst: 500, Deadline: second}
-	far := func(d time.Duration) Condition { return jitter(d, 10*ms).lasting(20 * second) }
 	return []Row{
 		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: Recover},
 		{Condition: far(300 * ms), Load: Load{Rate: 100, Deadline: 400 * ms}, Goal: Recover},
