@@ -39,7 +39,9 @@ const (
 )
 
 // Table has all rows.
-var Table = slices.Concat(slowRows(), overloadRows(), dialRows(), connectionRows(), programRows())
+var Table = slices.Concat(
+	slowRows(), overloadRows(), dialRows(), connectionRows(), programRows(), incidentRows(),
+)
 
 // forWays returns a row for each way to lock.
 func forWays(c Condition, l Load) (rows []Row) {

@@ -1,0 +1,204 @@
+package conditions
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// incidentRows have trouble that users of Redis have reported from production.
+func incidentRows() []Row {
+	quiet := Load{Way: Mutex, Rate: 10, Deadline: second, TTL: 5 * second, Idle: 10}
+	busy := Load{Deadline: 250 * ms, Idle: 10, RoundTrip: 10 * ms}
+	tries := Load{Way: Try, Deadline: second, Idle: 10, RoundTrip: 10 * ms}
+	burst := Load{Rate: 10, Burst: 300, BurstAfter: 1500 * ms, Deadline: second, Idle: 10}
+	contended := Load{Rate: 100, Deadline: second, IDs: 3, Processes: 3}
+	distant := Load{Way: Do, Deadline: 500 * ms, Idle: 10, RoundTrip: 50 * ms}
+
+	// These have the smallest ordinary pool, and only the connections that they have opened.
+	small := Load{Way: Try, Rate: 60, Deadline: 500 * ms, PoolSize: 10, RoundTrip: 30 * ms}
+	smallBurst := small
+	smallBurst.Rate, smallBurst.Burst, smallBurst.BurstAfter = 3, 200, 1800*ms
+	nearBurst := Load{Way: Mutex, Rate: 3, Burst: 200, Deadline: 250 * ms, PoolSize: 10}
+	holder := Load{
+		Way: Do, Rate: 5, Deadline: second, TTL: 5 * second, Holds: 30, PoolSize: 10, RoundTrip: 50 * ms,
+	}
+	return slices.Concat(
+		forLoads(restart(), quiet, burst, contended, small, holder),
+		forLoads(balancedOverReplica(), quiet, busy, tries, burst),
+		forLoads(balancedOverReplica(), small, smallBurst, nearBurst, holder),
+		forLoads(proxyWithoutServer(), quiet, busy, burst, contended, small, holder),
+		forLoads(plannedFailover(), quiet, busy, burst, contended, smallBurst, holder),
+		forLoads(expiringConnections(), busy, burst, distant, smallBurst),
+		forLoads(expiredPassword(), tries, burst, contended, distant, small, smallBurst, nearBurst),
+		forLoads(randomResets(), tries, contended, distant, smallBurst),
+		forLoads(proxyErrors(), busy, burst, contended, small),
+		forLoads(blockingReads(), quiet, busy, burst, distant, smallBurst, nearBurst),
+		forLoads(shapedTraffic(), busy, tries, burst, smallBurst),
+	)
+}
+
+func forLoads(c Condition, loads ...Load) (rows []Row) {
+	for _, l := range loads {
+		rows = append(rows, Row{Condition: c, Load: l})
+	}
+	return rows
+}
+
+// happens returns true in that percentage of its calls.
+func (w *world) happens(percent int) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.random.IntN(100) < percent
+}
+
+// restart keeps the keys, as an append-only file does, but not the scripts.
+func restart() Condition {
+	return Condition{name: "the server restarts", duration: 2 * second, last: func(w *world) {
+		w.link.Down()
+		if err := w.server.Admin.ScriptFlush(context.Background()).Err(); err != nil {
+			w.t.Error(err)
+		}
+		time.Sleep(second)
+		w.link.SetError("LOADING Redis is loading the dataset in memory")
+		w.link.Up()
+		<-w.ended
+		w.link.SetError("")
+	}}
+}
+
+// balancedOverReplica is a failover after which the address leads to all three servers.
+func balancedOverReplica() Condition {
+	return Condition{
+		name: "2 dials in 3 reach a replica", duration: 4 * second,
+		last: func(w *world) { w.link.Demote() },
+		configure: func(w *world, o *redis.Options) {
+			replica := new(redistest.Link)
+			replica.DemoteForGood()
+			w.t.Cleanup(replica.Down)
+			dial := o.Dialer
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if w.isTroubled() && w.happens(67) {
+					return replica.Dialer(dial)(ctx, network, addr)
+				}
+				return dial(ctx, network, addr)
+			}
+		},
+	}
+}
+
+// proxyWithoutServer is a TCP proxy during a failover. It closes its connections, and then each new
+// one during the handshake.
+func proxyWithoutServer() Condition {
+	c := failingLogins().lasting(2 * second)
+	c.name = "a proxy has no server"
+	c.last = closed().last
+	return c
+}
+
+// plannedFailover pauses writes, as FAILOVER does, and then rejects them on the open connections.
+func plannedFailover() Condition {
+	return Condition{name: "writes pause for a failover", duration: 2 * second, last: func(w *world) {
+		resumed := make(chan struct{})
+		w.link.InjectFaults(func(int) redistest.Fault {
+			<-resumed
+			return redistest.NoFault
+		})
+		<-w.ended
+		w.link.Demote()
+		close(resumed)
+	}}
+}
+
+// expiringConnections has those that were opened together reach ConnMaxLifetime together.
+func expiringConnections() Condition {
+	c := slowDials(100 * ms)
+	c.name = "connections expire together"
+	slowDown := c.configure
+	c.configure = func(w *world, o *redis.Options) {
+		slowDown(w, o)
+		o.ConnMaxLifetime = 3400 * ms
+	}
+	return c
+}
+
+// expiredPassword has the server reject new connections with WRONGPASS. Open ones still work.
+func expiredPassword() Condition {
+	return Condition{name: "the password has expired", configure: func(w *world, o *redis.Options) {
+		o.OnConnect = func(ctx context.Context, conn *redis.Conn) error {
+			if w.isTroubled() {
+				return conn.AuthACL(ctx, "program", "expired").Err()
+			}
+			return nil
+		}
+	}}
+}
+
+// faulty applies f to that percentage of the requests for locks.
+func faulty(percent int, outcome string, f redistest.Fault) Condition {
+	return Condition{name: fmt.Sprint(percent, "% of requests ", outcome), last: func(w *world) {
+		w.link.InjectFaults(func(int) redistest.Fault {
+			if w.isTroubled() && w.happens(percent) {
+				return f
+			}
+			return redistest.NoFault
+		})
+	}}
+}
+
+func randomResets() Condition { return faulty(5, "lose their connection", redistest.Disconnected) }
+
+func proxyErrors() Condition { return faulty(10, "fail in a proxy", redistest.ProxyError) }
+
+// blockingReads gives the program a consumer for each connection of the main pool. Each blocks one
+// for a while, as XREAD does, and then works briefly.
+func blockingReads() Condition {
+	return Condition{name: "blocking reads fill the pool", program: func(w *world, c *redis.Client) {
+		for range w.PoolSize {
+			w.running.Go(func() {
+				for <-w.begun; w.isTroubled(); time.Sleep(20 * ms) {
+					conn := c.Conn()
+					if conn.Ping(context.Background()).Err() == nil {
+						time.Sleep(w.draw(second, about))
+					}
+					_ = conn.Close()
+				}
+			})
+		}
+	}}
+}
+
+// shapedTraffic makes all requests of a process share a narrow path.
+func shapedTraffic() Condition {
+	return Condition{name: "bandwidth is 100 kB/s", configure: func(w *world, o *redis.Options) {
+		dial, path := o.Dialer, make(chan struct{}, 1)
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return shapedConn{Conn: conn, world: w, path: path}, nil
+		}
+	}}
+}
+
+type shapedConn struct {
+	net.Conn
+	world *world
+	path  chan struct{} // full while a connection writes
+}
+
+func (c shapedConn) Write(p []byte) (int, error) {
+	c.path <- struct{}{}
+	if c.world.isTroubled() {
+		time.Sleep(time.Duration(len(p)) * second / 100_000)
+	}
+	<-c.path
+	return c.Conn.Write(p)
+}
