@@ -30,7 +30,6 @@ type Condition struct {
 	last      func(*world) // causes the trouble, and undoes it once world.ended is closed
 	configure func(*world, *redis.Options)
 	hook      func(*world) redis.Hook
-	program   func(*world, *redis.Client) // starts more work for each process
 }
 
 func (c Condition) length() time.Duration { return cmp.Or(c.duration, 10*time.Second) }

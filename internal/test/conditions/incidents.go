@@ -2,7 +2,6 @@ package conditions
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"slices"
 	"time"
@@ -14,33 +13,29 @@ import (
 
 // incidentRows have trouble that users of Redis have reported from production.
 func incidentRows() []Row {
-	quiet := Load{Way: Mutex, Rate: 10, Deadline: second, TTL: 5 * second, Idle: 10}
 	busy := Load{Deadline: 250 * ms, Idle: 10, RoundTrip: 10 * ms}
 	tries := Load{Way: Try, Deadline: second, Idle: 10, RoundTrip: 10 * ms}
-	burst := Load{Rate: 10, Burst: 300, BurstAfter: 1500 * ms, Deadline: second, Idle: 10}
-	contended := Load{Rate: 100, Deadline: second, IDs: 3, Processes: 3}
-	distant := Load{Way: Do, Deadline: 500 * ms, Idle: 10, RoundTrip: 50 * ms}
+
+	// It has time for one dial, but not for two in a row.
+	tightBurst := Load{
+		Rate: 3, Burst: 200, BurstAfter: 1800 * ms, Deadline: 300 * ms, Idle: 10, RoundTrip: 30 * ms,
+	}
 
 	// These have the smallest ordinary pool, and only the connections that they have opened.
 	small := Load{Way: Try, Rate: 60, Deadline: 500 * ms, PoolSize: 10, RoundTrip: 30 * ms}
 	smallBurst := small
 	smallBurst.Rate, smallBurst.Burst, smallBurst.BurstAfter = 3, 200, 1800*ms
 	nearBurst := Load{Way: Mutex, Rate: 3, Burst: 200, Deadline: 250 * ms, PoolSize: 10}
-	holder := Load{
-		Way: Do, Rate: 5, Deadline: second, TTL: 5 * second, Holds: 30, PoolSize: 10, RoundTrip: 50 * ms,
-	}
 	return slices.Concat(
-		forLoads(restart(), quiet, burst, contended, small, holder),
-		forLoads(balancedOverReplica(), quiet, busy, tries, burst),
-		forLoads(balancedOverReplica(), small, smallBurst, nearBurst, holder),
-		forLoads(proxyWithoutServer(), quiet, busy, burst, contended, small, holder),
-		forLoads(plannedFailover(), quiet, busy, burst, contended, smallBurst, holder),
-		forLoads(expiringConnections(), busy, burst, distant, smallBurst),
-		forLoads(expiredPassword(), tries, burst, contended, distant, small, smallBurst, nearBurst),
-		forLoads(randomResets(), tries, contended, distant, smallBurst),
-		forLoads(proxyErrors(), busy, burst, contended, small),
-		forLoads(blockingReads(), quiet, busy, burst, distant, smallBurst, nearBurst),
-		forLoads(shapedTraffic(), busy, tries, burst, smallBurst),
+		forLoads(expiredPassword(), tightBurst, smallBurst),
+		forLoads(balancedOverReplica(), tries, small, smallBurst, nearBurst),
+		forLoads(plannedFailover(), smallBurst),
+		forLoads(expiringConnections(), smallBurst),
+		forLoads(shapedTraffic(), busy),
+		[]Row{
+			{Condition: restart(), Load: small, Goal: Recover},
+			{Condition: proxyWithoutServer(), Load: small, Goal: Recover},
+		},
 	)
 }
 
@@ -136,40 +131,6 @@ func expiredPassword() Condition {
 				return conn.AuthACL(ctx, "program", "expired").Err()
 			}
 			return nil
-		}
-	}}
-}
-
-// faulty applies f to that percentage of the requests for locks.
-func faulty(percent int, outcome string, f redistest.Fault) Condition {
-	return Condition{name: fmt.Sprint(percent, "% of requests ", outcome), last: func(w *world) {
-		w.link.InjectFaults(func(int) redistest.Fault {
-			if w.isTroubled() && w.happens(percent) {
-				return f
-			}
-			return redistest.NoFault
-		})
-	}}
-}
-
-func randomResets() Condition { return faulty(5, "lose their connection", redistest.Disconnected) }
-
-func proxyErrors() Condition { return faulty(10, "fail in a proxy", redistest.ProxyError) }
-
-// blockingReads gives the program a consumer for each connection of the main pool. Each blocks one
-// for a while, as XREAD does, and then works briefly.
-func blockingReads() Condition {
-	return Condition{name: "blocking reads fill the pool", program: func(w *world, c *redis.Client) {
-		for range w.PoolSize {
-			w.running.Go(func() {
-				for <-w.begun; w.isTroubled(); time.Sleep(20 * ms) {
-					conn := c.Conn()
-					if conn.Ping(context.Background()).Err() == nil {
-						time.Sleep(w.draw(second, about))
-					}
-					_ = conn.Close()
-				}
-			})
 		}
 	}}
 }

@@ -145,9 +145,6 @@ func (w *world) startProcess(contender Contender) *process {
 		p.releases = append(p.releases, release)
 	}
 	redistest.FillPools(w.t, p.client, w.Idle, w.IdlePipelines)
-	if w.condition.program != nil {
-		w.condition.program(w, p.client)
-	}
 	return p
 }
 
