@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 
 	"github.com/warlock-go/warlock/dev/chaos/sim"
@@ -14,9 +15,15 @@ import (
 func runSimulation(ctx context.Context, o options, self string, stdout, stderr io.Writer) error {
 	o.seed = o.firstSeed()
 	fmt.Fprintf(stdout, "simulation from seed %d, %v\n", o.seed, o.duration)
+	dir, err := os.MkdirTemp("", "sim")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	program := sim.BuildWorker(ctx, self, dir, stderr)
 	bar := newBar("simulation", o.duration, stderr)
 	search := &sim.Search{
-		Program: self, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
+		Program: program, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
 		Stories: o.keep != "",
 		Quorums: o.quorums, Permits: o.permits, Acquire: o.acquire, Crowds: o.crowds,
 		Progress: func(t *sim.Totals) {

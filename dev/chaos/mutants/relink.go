@@ -13,6 +13,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/warlock-go/warlock/dev/chaos/sim/seededrt"
 )
 
 // The go command compiles every importer of an edited package again, which is most of the cost of
@@ -69,6 +71,13 @@ func (p *listed) trimmedDir() string {
 func (r *repo) linked(ctx context.Context, dir string) ([]*listed, error) {
 	return r.packages.get(dir, func() ([]*listed, error) {
 		args := append([]string{"-test"}, buildFlags...)
+		if dir == simDir { // or its tests would build a worker without the mutant
+			overlay, err := seededrt.WriteOverlay(ctx, r.temp, nil)
+			if err != nil {
+				return nil, err
+			}
+			args = append(args, "-overlay", overlay)
+		}
 		all, err := listPackages(ctx, filepath.Join(r.root, dir), args...)
 		if err != nil {
 			return nil, err

@@ -23,7 +23,7 @@ const (
 var quick = limits{timeout: 30 * time.Second, cpuSeconds: 4}
 
 // findKiller returns a test that kills m every time. It prefers the tests of the root module,
-// because a few seeds take another course from run to run.
+// because any change to the library may change the course of a seed.
 func findKiller(ctx context.Context, m *mutant, original, mutated *variant) (test, error) {
 	ranked := mutated.repo.rank(m)
 	n := min(likely, len(ranked))

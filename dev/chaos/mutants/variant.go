@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/warlock-go/warlock/dev/chaos/sim/seededrt"
 )
 
 var errBuild = errors.New("the build failed")
@@ -79,14 +81,26 @@ func (v *variant) binary(ctx context.Context, dir string) (string, error) {
 		err := v.relink(ctx, dir, file)
 		if err != nil && strings.Contains(err.Error(), "fingerprint mismatch") {
 			v.rebuilt.Store(true)
-			args := []string{"test", "-c", "-vet=off", "-overlay", v.overlay(), "-o", file}
-			_, err = goCommand(ctx, filepath.Join(v.repo.root, dir), append(args, buildFlags...)...)
+			err = v.rebuild(ctx, dir, file)
 		}
 		if err != nil {
 			return "", fmt.Errorf("%w: %w", errBuild, err)
 		}
 		return file, nil
 	})
+}
+
+// rebuild builds the test binary of dir with the go command.
+func (v *variant) rebuild(ctx context.Context, dir, binary string) (err error) {
+	overlay := v.overlay()
+	if dir == simDir { // see linked
+		if overlay, err = seededrt.WriteOverlay(ctx, v.temp, v.replace); err != nil {
+			return err
+		}
+	}
+	args := []string{"test", "-c", "-vet=off", "-overlay", overlay, "-o", binary}
+	_, err = goCommand(ctx, filepath.Join(v.repo.root, dir), append(args, buildFlags...)...)
+	return err
 }
 
 // An outcome is how a test ended.

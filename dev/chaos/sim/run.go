@@ -35,6 +35,7 @@ type Outcome struct {
 // bubble that created it is fatal. So all runs of a process share one bubble, one
 // after another.
 func Run(plan *Plan, story bool) *Outcome {
+	resumeGC := seedRuntime(plan)
 	defer seedIDs(plan)()
 	jitter.Seed(rand.New(rand.NewPCG(plan.Seed, 2)))
 	defer jitter.Seed(nil)
@@ -60,6 +61,7 @@ func Run(plan *Plan, story bool) *Outcome {
 	w.close()
 	close(stop)
 	left = append(left, leakedGoroutines(before)...)
+	resumeGC()
 	return w.outcome(left)
 }
 

@@ -25,7 +25,7 @@ import (
 
 // A Search runs seeds in worker processes, one per CPU.
 type Search struct {
-	Program  string        // worker executable, which must call IfWorker
+	Program  string        // worker executable, which must call IfWorker; see BuildWorker
 	From     uint64        // the first seed
 	For      time.Duration // time limit, or 0 for none
 	Most     int           // maximum number of seeds, or 0 for no limit

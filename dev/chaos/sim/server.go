@@ -182,6 +182,7 @@ func (s *server) execute(scripts []script, deliver func()) {
 	s.watchOccupants(keys) // a fault or replication may have changed them
 	deliver()
 	synctest.Wait()
+	s.collectGarbage(len(scripts))
 	s.watchOccupants(keys)
 	s.mu.Lock()
 	replicated := len(s.replicas) > 0 || s.plan.Durable

@@ -21,7 +21,7 @@ func Shrink(o *Outcome) (*Plan, []string) {
 		)
 	})
 	o = Run(smallest, true)
-	for range 10 { // some seeds take another course each time
+	for range 10 { // without the seeded runtime, a replay may take another course
 		if len(failedCheckers(o)) == 0 {
 			o = Run(smallest, true)
 		}

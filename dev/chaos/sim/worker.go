@@ -35,6 +35,7 @@ type job struct {
 	Again      uint64 // run seeds divisible by this twice; 0 disables
 	Shrinks    int    // how many failed plans to shrink
 	Stories    bool   // replay the other failed plans for their stories
+	Narrate    bool   // record the story of every seed
 	Quorums    bool   // only seeds with a quorum
 	Permits    bool   // only seeds with semaphores
 	Acquire    bool   // only seeds that use Acquire
@@ -51,6 +52,7 @@ type Result struct {
 	FrameFaults map[string]int
 	Batched     int
 	Idle        time.Duration // longest time a lock was free while an op waited
+	Digest      uint64        // see Outcome
 	Again       bool          // it was run twice
 	Differs     bool          // the second run differed
 	Violations  []checker.Violation
@@ -133,7 +135,7 @@ func isClosed(c <-chan struct{}) bool {
 
 func (j *job) runSeed(seed uint64) *Result {
 	began := realTime()
-	o := Run(NewPlan(seed), false)
+	o := Run(NewPlan(seed), j.Narrate)
 	r := o.result()
 	if j.Again > 0 && seed%j.Again == 0 {
 		r.Again, r.Differs = true, Run(NewPlan(seed), false).Digest != o.Digest
@@ -150,8 +152,8 @@ func (j *job) runSeed(seed uint64) *Result {
 	return r
 }
 
-// failingStory returns the story of the first replay that fails. Some seeds take another course
-// each time, and the story of a run that passed would mislead.
+// failingStory returns the story of the first replay that fails. Without the seeded runtime, a
+// replay may take another course, and the story of a run that passed would mislead.
 func failingStory(replay func() *Outcome) []string {
 	const maxReplays = 10
 	end := realTime() + shrinkTimeout // or the parent would consider this process hung
@@ -167,8 +169,9 @@ func failingStory(replay func() *Outcome) []string {
 func (o *Outcome) result() *Result {
 	return &Result{
 		Seed: o.Plan.Seed, Ops: o.Ops, Grants: o.Report.Grants, Faults: o.Faults,
-		FrameFaults: o.FrameFaults, HandOffs: o.Report.HandOffs,
+		FrameFaults: o.FrameFaults, HandOffs: o.Report.HandOffs, Digest: o.Digest,
 		Batched: o.Batched, Idle: o.Report.LongestIdle, Violations: o.Report.Violations,
+		Story: o.Story,
 	}
 }
 

@@ -32,6 +32,7 @@ type world struct {
 	stream     *stream      // nil unless the plan has a Disturbance
 	closed     atomic.Bool  // the servers are closed
 	unanswered atomic.Int64 // requests that have ended without a reply
+	garbage    atomic.Int64 // scripts run since the last collection
 
 	mu          sync.Mutex // guards the fields below
 	all         []*process
