@@ -136,7 +136,7 @@ type virtual struct {
 	backend backend
 }
 
-// A backend is a *bubble.Redis or a *lockstep. A restart replaces it.
+// A backend is a *reusingRedis or a *lockstep. A restart replaces it.
 type backend interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	Close()
@@ -166,7 +166,7 @@ func (s *Server) boot() {
 	if v.real {
 		b = &lockstep{process: acquireProcess(s.tb, v.args, v.keepScripts)}
 	} else {
-		mini := bubble.Start()
+		mini := startReusing()
 		b, s.Mini = mini, mini.Mini
 	}
 	v.mu.Lock()

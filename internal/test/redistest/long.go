@@ -22,8 +22,7 @@ func SkipUnlessLong(t *testing.T) {
 }
 
 // collectLess makes the garbage collector of this process run less often, unless GOGC is set.
-// miniredis builds a Lua interpreter for each script, and collecting those took a third of
-// the time.
+// The heap is small, and miniredis allocates 8 kB for each command of a script.
 var collectLess = sync.OnceFunc(func() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
