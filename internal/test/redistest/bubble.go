@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,6 +78,7 @@ func Bubble(t *testing.T, test func(t *testing.T)) {
 	}
 	collectLess()
 	seedJitter(t)
+	emptiedBy.Store("")
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // after the clients are closed
 		test(t)
@@ -105,10 +107,20 @@ func BubbleClient(r *bubble.Redis) *redis.Client {
 // timer from another bubble is fatal. Two garbage collections empty a sync.Pool.
 func AllowPoolWaits(t *testing.T) {
 	t.Setenv("REDISTEST_ALONE", "1") // panics in a parallel test
+	test, _, _ := strings.Cut(t.Name(), "/")
 	emptyPools := func() { runtime.GC(); runtime.GC() }
-	emptyPools()
-	t.Cleanup(emptyPools)
+	if emptiedBy.Swap("") != test {
+		emptyPools()
+	}
+	t.Cleanup(func() {
+		emptyPools()
+		emptiedBy.Store(test)
+	})
 }
+
+// emptiedBy names the top-level test whose last case has left the pools empty, so that its next
+// case need not empty them. Between two such tests, another may wait for a pool in real time.
+var emptiedBy atomic.Value
 
 // WaitIdle waits until all other goroutines in the bubble are blocked. Outside
 // a bubble it does nothing.

@@ -55,9 +55,12 @@ type command struct {
 // A splitter splits a client's byte stream into commands.
 type splitter struct{ rest []byte }
 
-// split consumes p and returns the commands that are now complete.
+// split keeps p, and returns the commands that are now complete.
 func (s *splitter) split(p []byte) (commands []command) {
-	s.rest = append(s.rest, p...)
+	if len(s.rest) > 0 {
+		p = append(s.rest, p...)
+	}
+	s.rest = p
 	for {
 		c, ok := firstCommand(s.rest)
 		if !ok {

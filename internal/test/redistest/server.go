@@ -356,6 +356,8 @@ func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
 	opts := &redis.Options{Addr: s.Addr}
 	if s.virtual != nil {
 		opts.Dialer, opts.PoolSize = s.Dial, 1000 // see AllowPoolWaits
+		// The write buffers keep their sizes, which decide what a Link takes for one request.
+		opts.ReadBufferSize, opts.PipelineReadBufferSize = 1024, 1024
 		// go-redis retries this handshake under a mutex, which can stall a bubble.
 		opts.MaintNotificationsConfig = &maintnotifications.Config{
 			Mode: maintnotifications.ModeDisabled,
