@@ -10,16 +10,19 @@ import (
 )
 
 // BenchmarkCrowds reports the slowest script call for each crowd of 100 000 and for
-// batches. It fails if a call blocks the server for more than 5 ms, or Inspect for 10 ms.
+// batches. It fails if a call blocks the server for more than 5 ms. Inspect is an operator's
+// call, whose time is reported separately and has no limit. TestPromiseBoundedWork bounds its work.
 func BenchmarkCrowds(b *testing.B) {
 	s := redistest.Start(b, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000")
 	for _, k := range crowds {
 		b.Run(k.name, func(b *testing.B) {
 			c, w := k.build(b, s, s.Client(), 100_000), stopwatch{B: b, s: s}
 			for b.Loop() {
-				for _, a := range append(operations, inspect) {
+				for _, a := range operations {
 					w.time(a.name, c.reset, func() { c.run(a) })
 				}
+				took := w.measure(c.reset, func() { c.run(inspect) })
+				b.ReportMetric(float64(took.Microseconds()), "inspect-us")
 			}
 			w.report()
 		})
@@ -46,13 +49,19 @@ type stopwatch struct {
 	longest time.Duration
 }
 
-// time measures the longest script that call runs. It takes the fastest of 5 runs, because the
-// slow log includes time for which the server was not scheduled.
+// time records the longest script that call runs, and fails if it takes too long.
 func (w *stopwatch) time(name string, prepare, call func()) {
-	limit := 5 * time.Millisecond
-	if name == inspect.name {
-		limit = 10 * time.Millisecond
+	const limit = 5 * time.Millisecond
+	took := w.measure(prepare, call)
+	if took > limit {
+		w.Errorf("%s took %v, want at most %v", name, took, limit)
 	}
+	w.longest = max(w.longest, took)
+}
+
+// measure returns the time of the longest script that call runs. It takes the fastest of 5 runs,
+// because the slow log includes time for which the server was not scheduled.
+func (w *stopwatch) measure(prepare, call func()) time.Duration {
 	took := time.Hour
 	for range 5 {
 		prepare()
@@ -60,10 +69,7 @@ func (w *stopwatch) time(name string, prepare, call func()) {
 		call()
 		took = min(took, w.longestScript())
 	}
-	if took > limit {
-		w.Errorf("%s took %v, want at most %v", name, took, limit)
-	}
-	w.longest = max(w.longest, took)
+	return took
 }
 
 func (w *stopwatch) longestScript() (longest time.Duration) {

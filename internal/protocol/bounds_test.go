@@ -98,7 +98,7 @@ func checkWork(t *testing.T, what string, all []work, limit work) {
 }
 
 // Promise: bounded work. A script call does the same work with 100 000 waiters or
-// readers, dead or alive, as with 1 000.
+// readers, dead or alive, as with 1 000. Inspect does the same as with 3 000.
 func TestPromiseBoundedWork(t *testing.T) {
 	redistest.SkipUnlessLong(t)
 	for _, k := range crowds {
@@ -107,6 +107,7 @@ func TestPromiseBoundedWork(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				client := meteredClient(s)
 				few := k.build(t, s, client, 1_000).measureAll(t)
+				inspectFew := k.build(t, s, client, 3_000).measure(t, inspect)
 				c := k.build(t, s, client, 100_000)
 				for i, many := range c.measureAll(t) {
 					if !slices.Equal(many, few[i]) {
@@ -115,8 +116,12 @@ func TestPromiseBoundedWork(t *testing.T) {
 					}
 					checkWork(t, operations[i].name, many, maxForOneLock)
 				}
-				c.reset()
-				checkWork(t, inspect.name, measure(t, s, func() { c.run(inspect) }), maxForInspect)
+				many := c.measure(t, inspect)
+				if !slices.Equal(many, inspectFew) {
+					t.Errorf("inspect: %+v with 100 000 entries, but %+v with 3 000",
+						many, inspectFew)
+				}
+				checkWork(t, inspect.name, many, maxForInspect)
 			})
 		})
 	}
@@ -130,10 +135,14 @@ var inspect = operation{"inspect", func(c *crowdedLock) error {
 
 func (c *crowdedLock) measureAll(t *testing.T) (all [][]work) {
 	for _, a := range operations {
-		c.reset()
-		all = append(all, measure(t, c.s, func() { c.run(a) }))
+		all = append(all, c.measure(t, a))
 	}
 	return all
+}
+
+func (c *crowdedLock) measure(t *testing.T, a operation) []work {
+	c.reset()
+	return measure(t, c.s, func() { c.run(a) })
 }
 
 // Promise: bounded work. However large a batch is, one script call serves a bounded
