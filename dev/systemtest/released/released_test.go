@@ -63,6 +63,7 @@ tar -c -C ../../.. --exclude=panics.go go.mod go.sum internal/bubble internal/te
 cd "$1"
 find $tests -name '*.go' ! -name 'plain*_test.go' -delete
 unset WARLOCK_REDIS_SERVER WARLOCK_PLAIN_USE
+export WARLOCK_ALL_CASES=1
 GOWORK=off go test -trimpath -count=1 -v -run '^TestPlainUse$' ./$tests
 `
 

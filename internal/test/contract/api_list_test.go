@@ -49,9 +49,10 @@ func TestList(t *testing.T) {
 		client := s.Client()
 		ctx, cancel := context.WithCancel(t.Context())
 		waits := manyLocks(t, ctx, s)
-		for pattern, want := range map[string]int{
+		counts := map[string]int{
 			"": 601, "*": 601, "invoice:*": 600, "invoice:{tagged}:*": 200, "plain:?": 1, "cache:*": 0,
-		} {
+		}
+		for pattern, want := range redistest.Sample(counts, "", "plain:?", "cache:*") {
 			found := make(map[string]bool)
 			for status, err := range warlock.List(t.Context(), client, pattern) {
 				if err != nil || found[status.Key] || status.Mode != warlock.ModeWrite {

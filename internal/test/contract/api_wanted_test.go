@@ -158,8 +158,9 @@ func TestWanted(t *testing.T) {
 		"WithoutRenewal": warlock.WithoutRenewal(),
 		"WithMaxHold":    warlock.WithMaxHold(time.Minute),
 	}
-	for name, newLock := range wantedLocks() {
-		for option, opt := range options {
+	locks := wantedLocks()
+	for name, newLock := range locks {
+		for option, opt := range redistest.SampleFor(name, locks, options) {
 			t.Run(name+" "+option, func(t *testing.T) {
 				redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 					c := &wantedFixture{T: t, s: s}

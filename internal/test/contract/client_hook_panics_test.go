@@ -104,8 +104,8 @@ func goRecover(f func()) <-chan any {
 // leaves nothing in Redis and the lock is still usable.
 func TestHookBreaksACall(t *testing.T) {
 	for how := range hookFailures {
-		for _, moment := range []string{"before", "after", "OnConnect"} {
-			for name, c := range hookedCalls {
+		for _, moment := range redistest.SampleFirst("after", "before", "OnConnect") {
+			for name, c := range redistest.SampleFor(how, hookFailures, hookedCalls) {
 				forLockers(t, how+"/"+moment+"/"+name,
 					func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 						c.test(t, s, newLocker, how, moment)
@@ -153,7 +153,7 @@ func (c hookedCall) test(
 // batch, and its panic reaches every caller.
 func TestHookBreaksABatch(t *testing.T) {
 	for how := range hookFailures {
-		for _, moment := range []string{"before", "after"} {
+		for _, moment := range redistest.SampleFirst("after", "before") {
 			t.Run(how+"/"+moment, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					testHookBreaksABatch(t, s, how, moment)
@@ -368,7 +368,7 @@ func callFaulty(t *testing.T, s *redistest.Server, f locktest.Locker) {
 // The library calls the user's Clock while holding its mutexes. Wherever the Clock or
 // logger panics, the caller gets the panic, and later calls still honor their contexts.
 func TestPanicLeavesNoMutexLocked(t *testing.T) {
-	for name, newLocker := range locktest.Lockers {
+	for name, newLocker := range redistest.Sample(locktest.Lockers, "Mutex") {
 		t.Run(name, func(t *testing.T) {
 			for n, panicked := int64(1), true; panicked; n++ {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -61,7 +61,7 @@ func TestRoundTripsForThePrefix(t *testing.T) {
 // The program's workers keep the main pool full from the start. Only a hook that skips pipelines
 // makes the first lock wait for them, because it must not get another name than in other processes.
 func TestFirstLockWithAFullPool(t *testing.T) {
-	for name, variant := range redistest.Variants {
+	for name, variant := range sampledVariants() {
 		for _, prefix := range []string{"app:", ""} {
 			if prefix == "" && name == "two hooks, one without pipelines" {
 				continue

@@ -55,7 +55,7 @@ func TestSmallPool(t *testing.T) {
 func TestOneConnectionIsEnough(t *testing.T) {
 	const ttl = 600 * time.Millisecond
 	option := func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 1, 1 }
-	for name, kind := range locktest.Kinds {
+	for name, kind := range redistest.Sample(locktest.Kinds, "Keyed") {
 		t.Run(name, func(t *testing.T) {
 			redistest.AllowPoolWaits(t)
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -89,6 +89,7 @@ func TestPromiseOneHolderBehindAProxy(t *testing.T) {
 // Batches renew and release every lock, although most are on another server than the first.
 // Few of them take a second round trip for that.
 func TestBatchesBehindAProxy(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, calls = 3 * time.Second, 40
 		p := startSharded(t, s)

@@ -71,9 +71,14 @@ func checkRowOfClient(
 	}
 }
 
+func sampledVariants() map[string]redistest.Variant {
+	return redistest.Sample(redistest.Variants,
+		"hook", "hook that copies, without pipelines", "wrapper with its own methods")
+}
+
 // inEachVariant runs test in a bubble for each variant of a client.
 func inEachVariant(t *testing.T, test func(*testing.T, *redistest.Server, redistest.Variant)) {
-	for name, variant := range redistest.Variants {
+	for name, variant := range sampledVariants() {
 		if strings.HasPrefix(name, "AutoPipeliner") { // it shares timers between bubbles
 			continue
 		}

@@ -123,7 +123,7 @@ func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
 	tryLock := func(l anyLock) error { return callWithin(5*time.Second, l.tryErr) }
 	waitLock := func(l anyLock) error { return callWithin(2500*time.Millisecond, l.lock) }
 	type calls = []func(anyLock) error
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		calls calls
 		opts  []warlock.Option
 	}{
@@ -132,7 +132,8 @@ func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
 		"both":        {calls: calls{tryLock, waitLock}},
 		"WithMaxWait": {calls{waitLock}, []warlock.Option{warlock.WithMaxWait(2 * time.Second)}},
 		"WithRetry":   {calls{waitLock}, []warlock.Option{warlock.WithRetry(2, time.Millisecond)}},
-	} {
+	}
+	for name, c := range redistest.Sample(cases, "both") {
 		for _, takes := range []time.Duration{time.Millisecond, 3 * time.Second} {
 			t.Run(name+", a release takes "+takes.String(), func(t *testing.T) {
 				eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
@@ -159,7 +160,8 @@ func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
 // After a failed unlock the key is still set in Redis. Later calls report that
 // failure, even through another lock on the same client.
 func TestCallsBehindAReleaseThatFails(t *testing.T) {
-	for _, reply := range []serverError{"BUSY Redis is busy", "NOPERM no permissions to run 'del'"} {
+	replies := []serverError{"BUSY Redis is busy", "NOPERM no permissions to run 'del'"}
+	for _, reply := range redistest.SampleFirst(replies...) {
 		t.Run(string(reply), func(t *testing.T) {
 			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 				client := onReleases(s, func() error { return reply })
@@ -255,6 +257,7 @@ func TestAbandonedWaitsDelayNoCalls(t *testing.T) {
 
 // Like TestCallsBehindGrantsThatAreNotDurable, but each call uses a new lock on one client.
 func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		s.Link.SetReplicas(0)
 		client := s.Client()

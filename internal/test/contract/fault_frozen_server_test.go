@@ -110,7 +110,7 @@ func (c blockingCall) onFrozenServer(
 func TestDeadlinesWithAnyClientOptions(t *testing.T) {
 	const deadline, minute = 800 * time.Millisecond, time.Minute
 	newContext := func(t *testing.T) context.Context { return deadlineIn(t, deadline) }
-	for option, set := range map[string]func(*redis.Options){
+	options := map[string]func(*redis.Options){
 		"defaults":              func(*redis.Options) {},
 		"ReadTimeout -1":        func(o *redis.Options) { o.ReadTimeout = -1 },
 		"ReadTimeout -2":        func(o *redis.Options) { o.ReadTimeout = -2 },
@@ -124,7 +124,8 @@ func TestDeadlinesWithAnyClientOptions(t *testing.T) {
 			o.ReadTimeout, o.DialTimeout, o.PoolTimeout = minute, minute, minute
 			o.MinRetryBackoff, o.MaxRetryBackoff = minute, minute
 		},
-	} {
+	}
+	for option, set := range redistest.Sample(options, "defaults", "ReadTimeout -2") {
 		for name, c := range blockingCalls {
 			t.Run(option+"/"+name, func(t *testing.T) {
 				c.onFrozenServer(t, set, newContext, deadline+c.grace)

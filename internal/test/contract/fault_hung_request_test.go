@@ -68,7 +68,7 @@ var staleCalls = map[string]staleCall{
 // withSilentPools runs test for every way to lock, once all pooled connections have gone silent.
 func withSilentPools(t *testing.T, test func(t *testing.T, lock contextCall)) {
 	for name, way := range staleCalls {
-		for _, used := range []bool{true, false} {
+		for _, used := range redistest.SampleFirst(true, false) {
 			t.Run(fmt.Sprint(name, ", used before: ", used), func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					servers, clients := staleServers(t, s, name, manyConnections, locktest.NoRetries)
@@ -325,7 +325,7 @@ func TestCallsOnARedisThatTurnsSlow(t *testing.T) {
 // their turns, whether or not the pool is checked.
 func TestLeasesAmongTheProgramsPipelines(t *testing.T) {
 	const ttl = 3 * time.Second
-	for _, dropped := range []int{1, 5} {
+	for _, dropped := range redistest.SampleFirst(5, 1) {
 		redistest.AllowPoolWaits(t)
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Link.SetDelay(5 * time.Millisecond)

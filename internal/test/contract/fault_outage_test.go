@@ -192,14 +192,16 @@ func TestOutageIsNoFlood(t *testing.T) {
 	if !redistest.Long() {
 		locks = 500
 	}
-	for name, c := range map[string]struct {
+	kinds := map[string]int{"Mutex": 4, "Keyed": 5}
+	outages := map[string]struct {
 		outage   func(*redistest.Link)
 		requests int // at most, for each attempt
 	}{
 		"frozen":    {(*redistest.Link).Freeze, 1},
 		"read-only": {(*redistest.Link).DemoteForGood, 4},
-	} {
-		for kind, attempts := range map[string]int{"Mutex": 4, "Keyed": 5} {
+	}
+	for name, c := range outages {
+		for kind, attempts := range redistest.SampleFor(name, outages, kinds) {
 			t.Run(name+", "+kind, func(t *testing.T) {
 				redistest.AllowPoolWaits(t)
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -111,7 +111,7 @@ func untilDone(ctx context.Context) error {
 
 // Two processes lock two IDs in opposite orders. Each warns once, after a TTL.
 func TestDeadlockIsLogged(t *testing.T) {
-	for name, c := range map[string]struct{ outer, inner nesting }{
+	cases := map[string]struct{ outer, inner nesting }{
 		"Lease.Context": {(*nester).watchLease, (*nester).mutex},
 		"Keyed.Do":      {(*nester).do, (*nester).do},
 		"DoAll":         {(*nester).doAll, (*nester).doAll},
@@ -119,7 +119,8 @@ func TestDeadlockIsLogged(t *testing.T) {
 		"WithShared":    {(*nester).doByKey, (*nester).readByKey},
 		"Mutex.Do":      {(*nester).mutex, (*nester).mutex},
 		"Acquire":       {(*nester).acquire, (*nester).acquire},
-	} {
+	}
+	for name, c := range redistest.Sample(cases, "Lease.Context", "Keyed.Do") {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				testDeadlock(t, s, c.outer, c.inner)
@@ -156,10 +157,11 @@ func testDeadlock(t *testing.T, s *redistest.Server, outer, inner nesting) {
 
 // Each of two processes leads one shard, and stands by for the other on another goroutine.
 func TestStandbyThatLeadsElsewhereDoesNotWarn(t *testing.T) {
-	for name, lead := range map[string]nesting{
+	leads := map[string]nesting{
 		"Lease.Context": (*nester).watchLease, "Keyed.Do": (*nester).do, "Do": (*nester).doByKey,
 		"Mutex.Do": (*nester).mutex, "Acquire": (*nester).acquire,
-	} {
+	}
+	for name, lead := range redistest.Sample(leads, "Lease.Context", "Keyed.Do") {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				a, b := newNester(s), newNester(s)

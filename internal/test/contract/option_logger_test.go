@@ -256,7 +256,7 @@ func TestBlockedLoggerDoesNotDelayAWaitForReplicas(t *testing.T) {
 
 // One goroutine waits for the logger. The lines behind it are dropped if the client is closed.
 func TestLinesBehindABlockedLogger(t *testing.T) {
-	for name, newKeyed := range closableKeyeds {
+	for name, newKeyed := range redistest.Sample(closableKeyeds, "client") {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				lines, resume := new(atomic.Int64), make(chan struct{})

@@ -423,6 +423,17 @@ func TestPlainUse(t *testing.T) {
 	}
 }
 
+// notRun is the content of a cell that is not in the sample.
+const notRun = "not run"
+
+// inPlainSample reports whether to run a cell. The sample has each row and each column of each
+// table. A file that is being written needs all cells.
+func inPlainSample(table, row, column int) bool {
+	const oneIn = 10 // at most len(plainStates)
+	return (3*table+row+column)%oneIn == 0 ||
+		redistest.AllCases() || os.Getenv("WARLOCK_PLAIN_USE") != ""
+}
+
 // plainTables formats the matrix of the given calls for one lock type.
 func plainTables(t *testing.T, kind string, calls []plainCall) string {
 	cells := make([][]string, len(plainCallers)*len(calls))
@@ -431,6 +442,10 @@ func plainTables(t *testing.T, kind string, calls []plainCall) string {
 			cells[i] = make([]string, len(plainStates))
 			who, call := plainCallers[i/len(calls)], calls[i%len(calls)]
 			for j, state := range plainStates {
+				if !inPlainSample(i/len(calls), i%len(calls), j) {
+					cells[i][j] = notRun
+					continue
+				}
 				t.Run(who.name+"/"+call.name+"/"+state.name, func(t *testing.T) {
 					t.Parallel()
 					redistest.InBubbleWithScripts(t, func(t *testing.T, s *redistest.Server) {
@@ -465,7 +480,7 @@ func compare(t *testing.T, kind, want, got string) {
 		known[cell] = outcome
 	}
 	for cell, outcome := range plainCells(got) {
-		if want := known[cell]; outcome != want {
+		if want := known[cell]; outcome != want && outcome != notRun {
 			t.Errorf("%s: %s: %q, not %q as in testdata/plain.txt", kind, cell, outcome, want)
 		}
 	}

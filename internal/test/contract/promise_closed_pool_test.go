@@ -86,7 +86,7 @@ var idleCalls = map[string]idleCall{
 
 // The connections are closed before the acquisition, before a renewal, and before the release.
 func TestPromiseIdleTimeoutGoesUnnoticed(t *testing.T) {
-	for clientName, c := range map[string]struct {
+	clients := map[string]struct {
 		option func(*redis.Options)
 		hooked bool
 	}{
@@ -95,9 +95,10 @@ func TestPromiseIdleTimeoutGoesUnnoticed(t *testing.T) {
 		"no retries":   {option: locktest.NoRetries},
 		"FIFO":         {option: func(o *redis.Options) { o.PoolFIFO = true }},
 		"MinIdleConns": {option: func(o *redis.Options) { o.MinIdleConns = idlePool / 2 }},
-	} {
-		for faultName, fault := range closingFaults {
-			for name, call := range idleCalls {
+	}
+	for clientName, c := range clients {
+		for faultName, fault := range redistest.SampleFor(clientName, clients, closingFaults) {
+			for name, call := range redistest.SampleFor(clientName, clients, idleCalls) {
 				t.Run(clientName+"/"+faultName+"/"+name, func(t *testing.T) {
 					redistest.AllowPoolWaits(t)
 					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -242,6 +243,7 @@ func TestServerThatClosesEveryConnectionIsNoFlood(t *testing.T) {
 
 // Maintenance closes all connections again and again, also while requests are in flight.
 func TestBusyClientThroughClosedConnections(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
 	for name, fault := range closingFaults {
 		t.Run(name, func(t *testing.T) {
 			redistest.AllowPoolWaits(t)

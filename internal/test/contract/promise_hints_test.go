@@ -210,10 +210,11 @@ local redis = {call = replacing(redis.call, true), pcall = replacing(redis.pcall
 func TestShardedPublish(t *testing.T) {
 	t.Parallel()
 	const ttl = time.Minute
-	for name, reply := range map[string]string{
+	replies := map[string]string{
 		"refused": `{err = 'ERR Script attempted to access keys that do not hash to the same slot'}`,
 		"dropped": `command == 'PUBLISH' and 0 or {'channel', 0}`,
-	} {
+	}
+	for name, reply := range redistest.Sample(replies, "dropped") {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				prelude, log := fmt.Sprintf(replacingPubSub, reply), new(redistest.Log)

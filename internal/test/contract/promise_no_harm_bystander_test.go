@@ -321,8 +321,11 @@ func (b *bystander) run(fault bystanderFault, withLocks bool) experience {
 }
 
 func TestPromiseTheProgramsClientIsNotHarmed(t *testing.T) {
-	for faultName, fault := range bystanderFaults {
-		for clientName, client := range bystanderClients {
+	clients := redistest.Sample(bystanderClients, "circuit breaker", "small pool")
+	faults := redistest.Sample(bystanderFaults,
+		"closed connections", "dead replica", "pause", "read-only")
+	for faultName, fault := range faults {
+		for clientName, client := range redistest.SampleFor(faultName, faults, clients) {
 			t.Run(faultName+"/"+clientName, func(t *testing.T) {
 				if !client.always {
 					redistest.SkipUnlessLong(t)

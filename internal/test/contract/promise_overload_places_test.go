@@ -327,7 +327,7 @@ func TestPromiseAPlaceExpiresAfterItsLastCall(t *testing.T) {
 func TestStreamsOfWaitsTakeTurnsWithoutDelay(t *testing.T) {
 	const processes, turns, work = 6, 30, farTrip / 2
 	const turn = work + farTrip
-	for _, trips := range []time.Duration{2, 4, 6, 10} {
+	for _, trips := range redistest.SampleFirst[time.Duration](4, 2, 6, 10) {
 		t.Run(fmt.Sprint(int(trips)), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Link.SetDelay(farTrip / 2)

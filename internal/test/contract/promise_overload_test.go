@@ -72,7 +72,7 @@ const (
 // At 3 and 10 times its capacity, a key serves at least 80 % of what it serves at its capacity.
 // Those that it does not serve hear that it is busy, and it is free when the last has returned.
 func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
-	for name, c := range waysToLock {
+	for name, c := range redistest.Sample(waysToLock, "Mutex", "Semaphore") {
 		sizes := []int{2}
 		if name == "Acquire" || name == "Semaphore" {
 			sizes = append(sizes, 300) // so many that each has one call at a time
@@ -192,8 +192,14 @@ func cancelTogether(t *testing.T, n int, call func(context.Context, int) error, 
 // All waiters of a distant process give up just as the holder unlocks. The process exits as soon
 // as they have returned, which takes a few round trips, and leaves the lock free.
 func TestPromiseWaitersThatGaveUpBlockNobody(t *testing.T) {
+	for _, n := range redistest.SampleFirst(100, min(lockCount(), 2000)) {
+		testWaitersGiveUp(t, n)
+	}
+}
+
+func testWaitersGiveUp(t *testing.T, n int) {
 	for name, c := range waysToLock {
-		t.Run(name, func(t *testing.T) {
+		t.Run(fmt.Sprint(name, ", ", n, " waiters"), func(t *testing.T) {
 			redistest.AllowPoolWaits(t)
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				holder, far := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
@@ -201,7 +207,7 @@ func TestPromiseWaitersThatGaveUpBlockNobody(t *testing.T) {
 				far.SetDelay(farTrip / 2)
 				use := c.way(far.Client(s))
 				var canceled time.Time
-				cancelTogether(t, min(lockCount(), 2000),
+				cancelTogether(t, n,
 					func(ctx context.Context, _ int) error { return use.once(ctx) },
 					func() { canceled = time.Now(); holder.Unlock() })
 				far.Down()
@@ -216,6 +222,7 @@ func TestPromiseWaitersThatGaveUpBlockNobody(t *testing.T) {
 
 // The same holds if each waiter has a key of its own.
 func TestWaitersOnManyKeysGiveUp(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		ids, far := numberedIDs(300), new(redistest.Link)
@@ -328,6 +335,7 @@ func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
 
 // While several Mutexes of a client withdraw from one key, their waiters' requests are batched.
 func TestRequestsForAnOverloadedKeyAreBatched(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const calls, interval = 600, farTrip / 20

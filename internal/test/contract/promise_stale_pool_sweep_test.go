@@ -121,8 +121,8 @@ func holdWithExpiredPool(
 // connections, with 15 probes in all.
 func TestSweepEndsAtExpiredConnections(t *testing.T) {
 	const size, limit = 640, 5 + 4 // the others are for the check and the release
-	for name, fault := range staleFaults {
-		for _, roundTrip := range []time.Duration{time.Millisecond, distantRoundTrip} {
+	for name, fault := range redistest.Sample(staleFaults, "silent", "demoted") {
+		for _, roundTrip := range redistest.SampleFirst(time.Millisecond, distantRoundTrip) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				m, client := holdWithExpiredPool(t, s, size, nil)
 				s.Link.SetDelay(roundTrip / 2)

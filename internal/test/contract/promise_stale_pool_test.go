@@ -31,7 +31,7 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 		idle = uint32(n) + 5
 	}
 	for name, kind := range staleKinds {
-		for faultName, fault := range staleFaults {
+		for faultName, fault := range redistest.SampleFor(name, staleKinds, staleFaults) {
 			t.Run(fmt.Sprintf("%s, %d held, %s", name, n, faultName), func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					servers, clients := staleServers(t, s, name, manyConnections)
@@ -52,7 +52,7 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 }
 
 func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
-	for _, n := range []int{1, 2, 20} {
+	for _, n := range redistest.SampleFirst(1, 2, 20) {
 		withStalePools(t, n, func(t *testing.T, _ []*redistest.Server, held []staleLock) {
 			time.Sleep(2 * staleTTL)
 			for _, l := range held {
@@ -83,8 +83,8 @@ func TestLeasesOutliveConnectionsBehindHealthyOnes(t *testing.T) {
 func TestPromiseLeaseOutlivesMinIdleConns(t *testing.T) {
 	const minIdle = 40
 	for _, size := range []int{minIdle, 2 * minIdle} {
-		for _, fifo := range []bool{false, true} {
-			for name, fault := range staleFaults {
+		for _, fifo := range redistest.SampleFirst(false, true) {
+			for name, fault := range redistest.Sample(staleFaults, "silent", "demoted") {
 				t.Run(fmt.Sprintf("%s, pool of %d, FIFO: %v", name, size, fifo), func(t *testing.T) {
 					redistest.AllowPoolWaits(t)
 					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -187,7 +187,7 @@ func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
 
 // A release waits a second for its first reply, and a few round trips for a new connection.
 func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
-	for _, n := range []int{1, 20} {
+	for _, n := range redistest.SampleFirst(1, 20) {
 		withStalePools(t, n, func(t *testing.T, servers []*redistest.Server, held []staleLock) {
 			var group sync.WaitGroup
 			start := time.Now()
