@@ -43,11 +43,21 @@ func (r *Redis) Close() { r.Mini.Close() }
 
 // Serve starts serving c, the server's end of a connection.
 func (r *Redis) Serve(c *Conn) {
-	if server := r.server(); server != nil {
-		server.ServeConn(c)
-	} else {
+	if !r.add(c) {
 		_ = c.Close()
 	}
+}
+
+// add gives c to the server, unless that is closed. It holds the mutex throughout, because Close
+// would wait forever for a connection that was added after it had closed the others.
+func (r *Redis) add(c *Conn) bool {
+	r.Mini.Lock()
+	defer r.Mini.Unlock()
+	server := r.Mini.Server()
+	if server != nil {
+		server.ServeConn(c)
+	}
+	return server != nil
 }
 
 // server returns the underlying server, or nil after Close.
