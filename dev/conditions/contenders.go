@@ -12,6 +12,7 @@ import (
 const (
 	checkout = "checkout"
 	plain    = "redislock"
+	none     = "none"
 )
 
 // A contender is a column of the table.
@@ -35,7 +36,7 @@ GOWORK=off go build -trimpath -buildvcs=false -o ../run ./conditions
 
 // newContender returns the contender with that name. It builds a commit in a directory below temp.
 func newContender(ctx context.Context, name, temp string) (contender, error) {
-	if name == checkout || name == plain {
+	if name == checkout || name == plain || name == none {
 		self, err := os.Executable()
 		return contender{name: name, program: self}, err
 	}

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 
 // 436b1edd keeps a burst waiting for dials that hang, and the checkout does not.
 func TestTableFindsARegression(t *testing.T) {
-	o := options{rows: `^dials hang: Keyed .* 500ms, 20 idle$`, seed: 1}
+	o := options{rows: `^dials hang: Keyed .* 500ms, 20 idle$`, seed: 1, seeds: 1}
 	for first, wantFault := range map[string]bool{checkout: false, "436b1edd": true} {
 		var out strings.Builder
 		o.contenders = []string{first, plain}
@@ -38,6 +38,7 @@ func TestJudge(t *testing.T) {
 		{name: "quick", Cell: cell{Served: 30, Median: 10 * ms, FailedGets: 5}},
 		{name: "release", Cell: cell{Served: 90, Median: 100 * ms}},
 		{name: plain, Cell: cell{Served: 100, Median: ms, FailedGets: 50}},
+		{name: none, Cell: cell{Served: 100}},
 	}
 	const keepUp, stayBusy, recovers = conditions.KeepUp, conditions.StayBusy, conditions.Recover
 	for _, c := range []struct {
@@ -59,5 +60,20 @@ func TestJudge(t *testing.T) {
 		if got := judge(conditions.Row{Goal: c.goal}, c.cell, others); !slices.Equal(got, c.want) {
 			t.Errorf("%v: got %q, want %q", c.cell, got, c.want)
 		}
+	}
+}
+
+// A good run does not make up for a lost lease.
+func TestCombine(t *testing.T) {
+	got := combine([]conditions.Cell{
+		{Served: 90, Median: 10, P99: 20, FailedGets: 8},
+		{Served: 60, Median: 30, P99: 40},
+		{LostLeases: 1, Overruns: 2, Recovery: 3},
+	})
+	want := conditions.Cell{
+		Served: 50, Median: 20, P99: 30, FailedGets: 3, LostLeases: 1, Overruns: 2, Recovery: 3,
+	}
+	if got != want {
+		t.Errorf("got %#v, want %#v", got, want)
 	}
 }

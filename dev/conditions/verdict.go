@@ -19,7 +19,8 @@ const (
 	waitFactor = 2
 	waitSlack  = 10 * time.Millisecond
 
-	// The program may have this many more failed commands than with the worst release.
+	// The program may have this many more failed commands than with the worst release, or without
+	// locks. A release can do better than that, because its dials fill the pool.
 	getSlack = 3
 )
 
@@ -27,6 +28,27 @@ const (
 type result struct {
 	conditions.Cell
 	name string
+}
+
+// combine returns the mean of cells, but the worst of what must hold in every run.
+func combine(cells []conditions.Cell) (all conditions.Cell) {
+	serving := 0 // the others have no waits
+	for _, c := range cells {
+		all.Served += c.Served / float64(len(cells))
+		all.Median += c.Median
+		all.P99 += c.P99
+		all.FailedGets += c.FailedGets
+		all.LostLeases = max(all.LostLeases, c.LostLeases)
+		all.Overruns = max(all.Overruns, c.Overruns)
+		all.Recovery = max(all.Recovery, c.Recovery)
+		if c.Served > 0 {
+			serving++
+		}
+	}
+	all.Median /= time.Duration(max(serving, 1))
+	all.P99 /= time.Duration(max(serving, 1))
+	all.FailedGets = (all.FailedGets + len(cells)/2) / len(cells)
+	return all
 }
 
 // judge returns the ways in which c falls short in row r, given the cells of the others.
@@ -60,19 +82,21 @@ func judge(r conditions.Row, c conditions.Cell, others []result) (faults []strin
 }
 
 // compare returns the result that serves the most calls, the same among the releases, and the most
-// commands of the program that fail with a release.
+// commands of the program that fail with a release or without locks.
 func compare(results []result) (best, bestRelease result, mostGets int) {
 	for _, r := range results {
+		if r.name != plain {
+			mostGets = max(mostGets, r.FailedGets)
+		}
+		if r.name == none {
+			continue
+		}
 		if r.isBetter(best) {
 			best = r
 		}
-		if r.name == plain {
-			continue
-		}
-		if r.isBetter(bestRelease) {
+		if r.name != plain && r.isBetter(bestRelease) {
 			bestRelease = r
 		}
-		mostGets = max(mostGets, r.FailedGets)
 	}
 	return best, bestRelease, mostGets
 }

@@ -25,10 +25,10 @@ const jobVariable = "WARLOCK_CONDITIONS_JOB"
 
 // A job is one cell to run.
 type job struct {
-	Row      int // index into conditions.Table
-	Seed     uint64
-	Plain    bool // the contender is redislock
-	RealTime bool
+	Row       int // index into conditions.Table
+	Seed      uint64
+	Contender string // its name
+	RealTime  bool
 }
 
 // jobTimeout ends a worker whose bubble has deadlocked.
@@ -76,8 +76,11 @@ func work(encoded string) {
 
 func (j job) run(t *testing.T, s *redistest.Server) {
 	contender := conditions.Warlock
-	if j.Plain {
+	switch j.Contender {
+	case plain:
 		contender = plainClient
+	case none:
+		contender = noLocks
 	}
 	var result *conditions.Cell
 	if cell, ok := conditions.Run(t, s, conditions.Table[j.Row], contender, j.Seed); ok {
