@@ -172,6 +172,20 @@ func wander(most time.Duration) Condition {
 	})
 }
 
+// rising adds a delay that takes 5 s to reach most, as a queue on the path fills.
+func rising(most time.Duration) Condition {
+	name := fmt.Sprint("a delay rises to ", most)
+	return Condition{name: name, duration: 20 * time.Second, last: func(w *world) {
+		began := time.Now()
+		w.link.SetJitter(func(int) time.Duration {
+			share := min(1, time.Since(began).Seconds()/5)
+			return time.Duration(share*float64(most/2)) + w.draw(5*time.Millisecond, exponential)
+		})
+		<-w.ended
+		w.link.SetJitter(nil)
+	}}
+}
+
 func packetLoss(percent float64) Condition {
 	const retransmission = 200 * time.Millisecond
 	return delaying(fmt.Sprint(percent, "% of packets are lost"), func(w *world, _ int) time.Duration {

@@ -72,9 +72,6 @@ func slowRows() []Row {
 		{Condition: jitter(0, 60*ms), Load: Load{Deadline: 250 * ms}},
 		{Condition: jitter(0, 200*ms), Load: Load{Deadline: second}},
 		{Condition: jitter(80*ms, 30*ms), Load: Load{Deadline: 250 * ms}},
-		{Condition: far(600 * ms), Load: Load{Rate: 100, Deadline: 1500 * ms}},
-		{Condition: far(800 * ms), Load: Load{Way: Mutex, Rate: 100, Deadline: 2 * second}},
-		{Condition: far(800 * ms), Load: Load{Rate: 100, Deadline: 5 * second, Idle: 20}},
 		{Condition: wander(300 * ms), Load: Load{Deadline: 500 * ms, RoundTrip: 30 * ms}},
 		{Condition: packetLoss(1), Load: Load{Deadline: 100 * ms}},
 		{Condition: slowConnections(700 * ms), Load: Load{Deadline: second}},
@@ -89,11 +86,25 @@ func slowRows() []Row {
 		{Condition: neighbor(800 * ms).lasting(30 * second), Load: Load{Rate: 50, TTL: 30 * second}},
 		{Condition: erraticNeighbor(100 * ms).lasting(time.Minute), Load: Load{Deadline: 500 * ms}},
 	}
-	return slices.Concat(rows, tightRows(),
+	return slices.Concat(rows, patientRows(), tightRows(),
 		forWays(neighbor(60*ms), Load{Deadline: 250 * ms}),
 		forWays(neighbor(100*ms).lasting(time.Minute), Load{Rate: 10, Deadline: 250 * ms}),
 		forWays(neighbor(100*ms), patientBurst),
 	)
+}
+
+// patientRows have replies that take most of a second, and callers with time for that.
+func patientRows() []Row {
+	// It always has several requests in flight.
+	busy := Load{Deadline: 3 * second, Idle: 30, IdlePipelines: 8, RoundTrip: 30 * ms}
+	return []Row{
+		{Condition: far(600 * ms), Load: Load{Rate: 100, Deadline: 1500 * ms}},
+		{Condition: far(800 * ms), Load: Load{Way: Mutex, Rate: 100, Deadline: 2 * second}},
+		{Condition: far(800 * ms), Load: Load{Rate: 100, Deadline: 5 * second, Idle: 20}},
+		{Condition: far(900 * ms), Load: busy},
+		{Condition: rising(900 * ms), Load: busy},
+		{Condition: neighbor(400 * ms), Load: busy},
+	}
 }
 
 // tightRows have replies that take more than half of the deadline.
