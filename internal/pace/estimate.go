@@ -10,9 +10,9 @@ type estimate struct {
 	base time.Duration // the least latency, or 0 if unknown
 
 	// others is the part of the latency that our requests do not cause. It is what a request took
-	// when few had been in flight for three periods, and no more than any period's latency since. It
-	// may include the backlog of other lock clients, so it is halved while replies take twice as
-	// long.
+	// when few had been in flight for three periods, or after a jump, and no more than any period's
+	// latency since. It may include the backlog of other lock clients, so it is halved while replies
+	// take twice as long.
 	others time.Duration
 
 	periods     [8]period // the current one first
@@ -66,9 +66,20 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 		e.periodStart, e.periodSize = now, inFlight
 	}
 	e.periods[0] = e.periods[0].plus(sample)
-	if sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight() {
+	if sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight() || e.isJump(sample) {
 		e.others = sample.latency()
 	}
+}
+
+// isJump reports whether sample took very long under a load that has just had prompt replies. A
+// busy or distant client never has few requests in flight, so it learns others only this way.
+func (e *estimate) isJump(sample period) bool {
+	if sample.latency() < e.base+minJump {
+		return false
+	}
+	before := e.periods[2].plus(e.periods[3])
+	return before.requests > 0 && before.latency() <= e.slowAfter() &&
+		sample.load*before.requests <= 2*before.load*sample.requests
 }
 
 // periodIsOver reports whether the next reply starts a period. That is so once the period has as

@@ -12,7 +12,10 @@ import "time"
 const (
 	// If callers have plenty of time, our requests may add maxOwnDelay to the latency, plus twice
 	// others: a large batch takes several turns of a server's slow event loop.
-	maxOwnDelay = 700 * time.Millisecond
+	maxOwnDelay = 900 * time.Millisecond
+
+	// Beyond this delay, again plus twice others, the limit follows the highest cost.
+	waryDelay = maxOwnDelay / 2
 
 	// Our requests count as the cause of at least this share of a latency, because others may only
 	// have been a pause.
@@ -59,7 +62,7 @@ func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
 	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.others
 	cost := e.lowestCost()
 	switch now, last := e.periods[0], e.periods[1]; {
-	case max(now.latency(), last.latency())-e.others > e.longestDelay():
+	case max(now.latency(), last.latency())-e.others > waryDelay+2*e.others:
 		cost = max(now.cost(), last.cost()) // replies lag behind a backlog that may still be growing
 	case own > allowed*5/4 || kind == Ballot: // the lowest was too hopeful, or is too risky
 		cost = e.recent().cost()
@@ -76,7 +79,7 @@ func (e *estimate) probes(n int) bool {
 
 // allowedDelay returns how much our requests may add to the latency of one with timeLeft.
 func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
-	allowed := max(Slack, min((timeLeft-e.others)/2, e.longestDelay()))
+	allowed := max(Slack, min((timeLeft-e.others)/2, maxOwnDelay+2*e.others))
 
 	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
 	// rises however tight the deadline.
@@ -86,11 +89,14 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 	return allowed
 }
 
-// longestDelay is allowedDelay for callers with plenty of time.
-func (e *estimate) longestDelay() time.Duration { return maxOwnDelay + 2*e.others }
-
 // ownPart scales d by the share of the recent latency that our requests have caused.
 func (e *estimate) ownPart(d time.Duration) time.Duration {
-	share := 1 - float64(e.others)/float64(max(e.recent().latency(), 1))
+	others := e.others
+	if others <= e.slowAfter() {
+		// Even a few lock requests can cause that much. If all clients discounted it after a backlog
+		// has drained, they would build the next one together.
+		others = min(others, e.base)
+	}
+	share := 1 - float64(others)/float64(max(e.recent().latency(), 1))
 	return time.Duration(float64(d) * max(share, leastOwnShare))
 }

@@ -58,11 +58,15 @@ const (
 	// fewRequests in flight are not what makes a server slow, unless it has very many clients.
 	fewRequests = 3
 
+	// A backlog of our own takes several round trips to add this much to the latency.
+	minJump = 400 * time.Millisecond
+
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.
 	stalledRequests = 4
 
-	// Until there is a limit, the load is at least the number of queued requests, up to this many.
-	// Otherwise a client with few open connections would start with a low limit.
+	// For a request that was sent without a limit, the load is at least the number of queued ones, up
+	// to this many. Otherwise a client with few open connections would start with a low limit. They
+	// have not delayed the reply, so that still measures others.
 	maxWaitingLoad = 32
 
 	// A limit is lifted if no request has tested it for this long.
@@ -74,9 +78,10 @@ const (
 type Pace struct {
 	InFlight int // the caller keeps this count
 
-	state    state
-	estimate estimate
-	answered time.Time // when the request with the latest reply was sent
+	state     state
+	estimate  estimate
+	answered  time.Time // when the request with the latest reply was sent
+	freeUntil time.Time // when a stall last ended the state free
 
 	// These are valid during a stall.
 	stalledAt   time.Time // when it was noticed
@@ -130,10 +135,10 @@ func (p *Pace) OnReply(now time.Time, r Reply) {
 		*p = Pace{InFlight: p.InFlight, estimate: firstEstimate(sample)}
 	}
 	p.answered = r.Sent
-	if p.state == free {
-		sample.load = max(sample.load, r.Requests*min(r.Queued, maxWaitingLoad))
-	}
 	e.add(now, sample, p.InFlight)
+	if p.state == free || !r.Sent.After(p.freeUntil) {
+		e.periods[0].load += r.Requests * max(0, min(r.Queued, maxWaitingLoad)-r.Load)
+	}
 	p.state = p.stateAfterReply(r.Queued)
 }
 
@@ -175,6 +180,7 @@ func (p *Pace) OnOverdue(now, sent time.Time) {
 		p.state = stalledBehind
 	} else {
 		p.state = stalled
+		p.freeUntil = now
 	}
 }
 

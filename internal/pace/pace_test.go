@@ -98,7 +98,7 @@ func TestLimitFollowsTheCallersTime(t *testing.T) {
 	for timeLeft, want := range map[time.Duration]int{
 		400 * ms:    0,   // the reply would be too late
 		time.Second: 101, // half of it
-		time.Hour:   141, // maxOwnDelay
+		time.Hour:   181, // maxOwnDelay
 	} {
 		if got := c.limit(timeLeft); got != want {
 			t.Errorf("with %v left, the limit is %d, want %d", timeLeft, got, want)
