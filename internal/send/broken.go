@@ -1,6 +1,7 @@
 package send
 
 import (
+	"slices"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/driver"
@@ -66,6 +67,8 @@ func (f *flight) symptomOf(err error) driver.Symptom {
 // countBreaksLocked records what the results of f say about its connection.
 func (f *flight) countBreaksLocked(results []driver.Result) {
 	n := f.queue.node
+	isRejected := func(r driver.Result) bool { return f.symptomOf(r.Err) == driver.ReadOnly }
+	f.readOnly = slices.ContainsFunc(results, isRejected) && f.blamesServerLocked()
 	before := n.breaks.inARow
 	n.breaks.inARow = 0
 	for i, result := range results {

@@ -21,6 +21,10 @@ const (
 	// readOnlyMemory is how long a server counts as read-only without a trial. Rounds of renewals
 	// are far apart.
 	readOnlyMemory = time.Minute
+
+	// An address may lead to replicas as well as to the master. So before the server counts as
+	// read-only, a new connection is tried for each waiting request, up to this many.
+	maxRejected = 16
 )
 
 // readOnlyState is what a node knows about whether its server is read-only.
@@ -31,8 +35,10 @@ type readOnlyState struct {
 	err         error     // the last rejection by the server itself; nil if that is over
 	first, last time.Time // of those rejections
 
-	pools   driver.Pools // see blamesServerLocked
-	poolsAt time.Time
+	// See blamesServerLocked.
+	pools    driver.Pools
+	poolsAt  time.Time
+	rejected int // new connections since then
 
 	diverted []*request  // some may have been withdrawn
 	timer    *time.Timer // sends one of them as a trial; nil if there are none
@@ -70,7 +76,7 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 		}
 		return
 	}
-	if f.readOnly = f.readOnly || f.blamesServerLocked(); !f.readOnly {
+	if !f.readOnly {
 		return
 	}
 	if s.within(readOnlyMemory) == nil {
@@ -93,15 +99,23 @@ func (f *flight) wasTrialLocked() bool {
 	return f.sent.Sub(f.queue.node.readOnly.first) >= trialInterval
 }
 
-// blamesServerLocked reports whether the connection on which f was rejected is new. That is so if f
-// has dialed it, or if the pools have lost all that they had. In case of a failover, they get the
-// benefit of the doubt once a second, and again as soon as a request has got past them.
+// blamesServerLocked reports whether enough new connections have been rejected, now that f has. Its
+// connection is new if f has dialed it, or if the pools have lost all that they had. In case of a
+// failover, they get the benefit of the doubt once a second, and again as soon as a request has got
+// past them.
 func (f *flight) blamesServerLocked() bool {
-	s, pools := &f.queue.node.readOnly, f.queue.node.server.Pools()
+	q, n := f.queue, f.queue.node
+	s, pools := &n.readOnly, n.server.Pools()
 	if time.Since(s.poolsAt).Abs() >= time.Second {
 		s.pools, s.poolsAt = pools, time.Now()
+		s.rejected = 0
 	}
-	return f.found == mustDial || pools.HaveTurnedOver(s.pools)
+	if f.found != mustDial && !pools.HaveTurnedOver(s.pools) {
+		return false
+	}
+	s.rejected++
+	waiting := len(f.requests) + q.lenLocked() + q.pace.InFlight + len(n.sweeps[driver.ReadOnly].held)
+	return s.within(readOnlyMemory) != nil || s.rejected >= min(waiting, maxRejected)
 }
 
 // divertLocked keeps the new request r from a server that would reject it, and reports whether it
