@@ -166,11 +166,14 @@ func (f *flight) loseLocked() (again []*request) {
 	f.countLocked(-1)
 	f.queue.node.connections.lost++
 	f.queue.pace.Resume(time.Now(), f.queue.ordinaryLocked())
+
+	// Lost flights use up the room for ordinary requests, so many copies must share a batch.
+	hasRoom := f.queue.node.connections.lost <= softLimit
 	for _, r := range f.requests {
 		if r.flight == f && len(r.lostFlights) < maxLosses {
 			r.lostFlights = append(r.lostFlights, f)
 			r.repeated = true
-			r.alone = r.alone || f.isSingle()
+			r.alone = r.alone || f.isSingle() && (hasRoom || r.isUrgent())
 			again = append(again, r)
 		}
 	}
