@@ -14,11 +14,15 @@ import (
 // either pool, or waits in its queue for the first one that is free. Meanwhile a PING dials.
 //
 // That may cost a round trip, so a request does its own dial if it has no connection to wait for.
-// So does one that has failed, because the idle connections may be as bad.
+// So does one that has failed, because the idle connections may be as bad, and a burst that has no
+// time to lose.
 
 const (
 	// A dial is quick if it takes no more round trips than TCP, TLS, a login and a PING need.
 	quickDialTrips = 8
+
+	// With longer round trips than this, a dial takes seconds.
+	slowDialTrip = 500 * time.Millisecond
 
 	// dialMemory is how long a failed dial or an idle connection gives reason to expect another.
 	dialMemory = defaultOverdueAfter
@@ -46,26 +50,34 @@ type dialState struct {
 	since    time.Time // when that count was last 0
 	failedAt time.Time // when one of them last ended quickly, and left no idle connection
 	reusedAt time.Time // when a flight last found an idle connection
+	growing  bool      // a PING is dialing for the main pool, which ahead does not count
 }
 
 // accessLocked returns what a flight would find in pool, which has room and the given state.
 func (n *node) accessLocked(pool driver.PoolKind, state driver.Pool) access {
+	if n.idleLocked(pool, state) > 0 {
+		return idleConn
+	}
+	return mustDial
+}
+
+// idleLocked returns how many idle connections of pool no flight counts on.
+func (n *node) idleLocked(pool driver.PoolKind, state driver.Pool) int {
 	idle := state.Idle
 	for _, f := range n.flights {
 		if f.pool == pool && !f.begun { // it has yet to take its connection
 			idle--
 		}
 	}
-	if idle > 0 {
-		return idleConn
-	}
-	return mustDial
+	return idle
 }
 
 // mustLeaveConnsLocked reports whether the other open connections of the main pool are left to the
-// program. While dials may hang, flights take only half of them.
-func (n *node) mustLeaveConnsLocked(state driver.Pool) bool {
-	if n.dialing.ahead == 0 {
+// program, whose commands would otherwise wait for a slow dial.
+func (q *queue) mustLeaveConnsLocked(state driver.Pool) bool {
+	n := q.node
+	isFar := q.pace.RoundTrip(n.lastUse) > slowDialTrip
+	if n.dialing.ahead == 0 && !isFar {
 		return false
 	}
 	used := 0
@@ -74,7 +86,17 @@ func (n *node) mustLeaveConnsLocked(state driver.Pool) bool {
 			used++
 		}
 	}
-	return used > 0 && 2*used >= state.Open
+	switch {
+	case used == 0:
+		return false // locks may always have one
+	case n.dialing.ahead > 0 && 2*used >= state.Open:
+		return true // dials may hang, so locks get only half
+	case isFar || time.Since(n.dialing.since) > quickDialTrips*q.pace.Latency():
+		// Dials are slow, so the program keeps enough for its need to double.
+		idle := n.idleLocked(driver.MainPool, state)
+		return idle > 0 && idle <= max(1, state.InUse-n.connections.singles)
+	}
+	return false
 }
 
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
@@ -89,6 +111,19 @@ func (q *queue) mayDialLocked(r *request, other access) bool {
 	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
 	dialsFail := time.Since(d.failedAt).Abs() < dialMemory
 	return hasFailed || hasNoOther || dialsFail
+}
+
+// isRushedLocked reports whether r begins a burst that dials for itself. The open connections could
+// not serve that in time, and if a PING's dial failed, it would be too late for another.
+func (q *queue) isRushedLocked(r *request) bool {
+	d := &q.node.dialing
+	isPingAhead := d.ahead > 0 && time.Since(d.since) > dialHeadStart
+	if isPingAhead || q.lenLocked() < requestsPerRead {
+		return false
+	}
+	pools := q.node.server.Pools()
+	trips := min(q.lenLocked()/max(1, pools.Main.Open/2), 2*quickDialTrips)
+	return pools.Pipeline.Open == 0 && r.timeLeft() < time.Duration(trips)*q.pace.Base()
 }
 
 // mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.
@@ -142,19 +177,41 @@ func (q *queue) awaitsDialAheadLocked(r *request, single access) bool {
 // dial adds a connection to the pool for pipelines. It is quick if it ends by the given time.
 func (n *node) dial(quickUntil time.Time) {
 	defer time.AfterFunc(dialHeadStart, n.advance).Stop()
-	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
-	defer cancel()
-	guard.Finally(func() error {
-		n.server.Dial(ctx)
-		return nil
-	}, func(error) {
-		pool := n.server.Pools().Pipeline // the PING may have used the main pool instead
-		n.client.mu.Lock()
-		defer n.client.mu.Unlock()
+	n.ping(driver.PipelinePool, func() {
 		n.dialing.ahead--
+		pool := n.server.Pools().Pipeline // the PING may have used the main pool instead
 		if n.accessLocked(driver.PipelinePool, pool) == mustDial && time.Now().Before(quickUntil) {
 			n.dialing.failedAt = time.Now()
 		}
+	})
+}
+
+// growLocked has a PING add a connection to the main pool, in which a request has found none.
+// Otherwise locks would keep all of them busy, and leave every dial to the program.
+func (n *node) growLocked() {
+	isDialing := n.dialing.growing || n.dialing.ahead > 0
+	if isDialing || n.connections.singles == 0 || n.server.Pools().Main.Idle > 0 {
+		return
+	}
+	n.dialing.growing = true
+	n.connections.singles++
+	go n.ping(driver.MainPool, func() {
+		n.dialing.growing = false
+		n.connections.singles--
+	})
+}
+
+// ping sends a PING in pool, and then calls done with Client.mu held.
+func (n *node) ping(pool driver.PoolKind, done func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
+	defer cancel()
+	guard.Finally(func() error {
+		n.server.Dial(ctx, pool)
+		return nil
+	}, func(error) {
+		n.client.mu.Lock()
+		defer n.client.mu.Unlock()
+		done()
 		n.advanceLocked()
 	})
 }
