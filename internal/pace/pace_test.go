@@ -113,3 +113,50 @@ func TestFewRequestsGoDuringAStall(t *testing.T) {
 		t.Errorf("the limit is %d, want %d", got, stalledRequests)
 	}
 }
+
+// The client has one open connection when the server becomes slow, so its other calls wait.
+func TestFirstLimitCountsTheQueue(t *testing.T) {
+	const queued = 100
+	for name, latency := range map[string]time.Duration{"late": 300 * ms, "overdue": 800 * ms} {
+		c := newClient()
+		sent := c.now
+		if name == "overdue" {
+			c.OnOverdue(sent.Add(500*ms), sent)
+		}
+		for range 2 {
+			c.now = sent.Add(latency)
+			c.Resume(c.now, queued)
+			c.OnReply(c.now, Reply{Sent: sent, Requests: 1, Load: 1, Queued: queued})
+		}
+		if got := c.limit(2 * latency); got < 2*maxWaitingLoad {
+			t.Errorf("%s: the limit is %d, want at least %d", name, got, 2*maxWaitingLoad)
+		}
+	}
+}
+
+// A jump in the latency is not the client's doing, unless its load has jumped too.
+func TestJumpOfABusyClient(t *testing.T) {
+	for load, want := range map[int]time.Duration{10: time.Second, 100: 30 * ms} {
+		c := &client{now: time.Unix(0, 0)}
+		c.replies(10, 10, 30*ms)
+		c.replies(2, load, time.Second)
+		if got := c.RoundTrip(c.now); got != want {
+			t.Errorf("with %d requests, the round trip is %v, want %v", load, got, want)
+		}
+	}
+}
+
+// A backlog has drained, and all clients have few requests in flight. Each of ours costs 10 ms.
+func TestLimitAfterABacklog(t *testing.T) {
+	const queued = 100
+	c := newClient()
+	c.overload()
+	for range 8 {
+		sent := c.now
+		c.now = c.now.Add(30 * ms)
+		c.OnReply(c.now, Reply{Sent: sent, Requests: 3, Load: 3, Queued: queued})
+	}
+	if got, want := c.limit(time.Second), 51; got != want {
+		t.Errorf("the limit is %d, want %d", got, want)
+	}
+}

@@ -94,7 +94,8 @@ func (q *queue) mustLeaveConnsLocked(state driver.Pool) bool {
 	case isFar || time.Since(n.dialing.since) > quickDialTrips*q.pace.Latency():
 		// Dials are slow, so the program keeps enough for its need to double.
 		idle := n.idleLocked(driver.MainPool, state)
-		return idle > 0 && idle <= max(1, state.InUse-n.connections.singles)
+		theirs := state.InUse + state.Idle - idle - n.connections.singles
+		return idle > 0 && idle <= max(1, theirs)
 	}
 	return false
 }

@@ -3,6 +3,7 @@ package send_test
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -85,5 +86,78 @@ func TestRequestWaitsForABusyConnectionOfASlowServer(t *testing.T) {
 			})
 		}
 		calls.Wait()
+	})
+}
+
+// sendEach sends n commands a microsecond apart, and requires each reply within d.
+func sendEach(t *testing.T, sender send.Sender, n int, d time.Duration) *sync.WaitGroup {
+	var calls sync.WaitGroup
+	for range n {
+		calls.Go(func() { sendWithin(t.Context(), t, sender, d) })
+		time.Sleep(time.Microsecond)
+	}
+	return &calls
+}
+
+// A request that finds the main pool busy uses a pipeline. The pool must grow all the same.
+func TestMainPoolGrowsWithTheLoad(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		redistest.FillPools(t, client, 1, 1)
+		s.Link.SetDelay(ms)
+		sendEach(t, send.NewPipeline(client), 2, 3*ms).Wait()
+		time.Sleep(time.Second)
+		if n := client.PoolStats().IdleConns; n != 2 {
+			t.Errorf("the main pool has %d idle connections, want 2", n)
+		}
+	})
+}
+
+// The program has 4 of 10 connections in use, and logins hang.
+func TestProgramKeepsIdleConnectionsWhileDialsAreSlow(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var hang atomic.Bool
+		client := s.Client(func(o *redis.Options) {
+			o.OnConnect = func(context.Context, *redis.Conn) error {
+				if hang.Load() {
+					<-t.Context().Done()
+				}
+				return nil
+			}
+		})
+		redistest.FillPools(t, client, 10, 0)
+		for range 4 {
+			conn := client.Conn()
+			defer conn.Close()
+			conn.Ping(t.Context())
+		}
+		s.Link.SetDelay(ms)
+		var packets atomic.Int64 // so that no two replies arrive at one instant
+		s.Link.SetJitter(func(int) time.Duration { return time.Duration(packets.Add(1)) })
+		hang.Store(true)
+		defer sendEach(t, send.NewPipeline(client), 300, time.Second).Wait()
+		time.Sleep(50*ms + ms/2)
+		if n := client.PoolStats().IdleConns; n != 4 {
+			t.Errorf("the program has %d idle connections, want 4", n)
+		}
+	})
+}
+
+// The burst has time for a login and its own round trip, but not for a PING's.
+func TestRushedBurstDialsForItself(t *testing.T) {
+	const roundTrip = 30 * ms
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.DisableIdentity = true })
+		redistest.FillPools(t, client, 2, 0)
+		s.Link.SetDelay(roundTrip / 2)
+		sender := send.NewPipeline(client)
+		sendWithin(t.Context(), t, sender, time.Second)
+		c := send.Echo("lock")
+		c.Deadline = time.Now().Add(2*roundTrip + ms)
+		for _, r := range sender.Client().Batch(t.Context(), slices.Repeat([]send.Command{c}, 100)) {
+			if r.Err != nil || time.Now().After(c.Deadline) {
+				t.Fatalf("got %v with %v left", r.Err, time.Until(c.Deadline))
+			}
+		}
 	})
 }
