@@ -96,6 +96,7 @@ func TestPromiseLeaseOutlivesMinIdleConns(t *testing.T) {
 						held := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 30)
 						s.Link.SetDelay(5 * time.Millisecond)
 						takeConnections(t, client, size)()
+						redistest.FillPools(t, client, 0, stalePool) // or a renewal would simply dial there
 						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
 						fault(s.Link)
 						time.Sleep(2 * staleTTL)
