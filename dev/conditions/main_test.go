@@ -71,7 +71,7 @@ func TestCombine(t *testing.T) {
 		{LostLeases: 1, Overruns: 2, Recovery: 3},
 	})
 	want := conditions.Cell{
-		Served: 50, Median: 20, P99: 30, FailedGets: 3, LostLeases: 1, Overruns: 2, Recovery: 3,
+		Served: 50, Median: 20, P99: 30, FailedGets: 8, LostLeases: 1, Overruns: 2, Recovery: 3,
 	}
 	if got != want {
 		t.Errorf("got %#v, want %#v", got, want)

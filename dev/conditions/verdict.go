@@ -37,7 +37,7 @@ func combine(cells []conditions.Cell) (all conditions.Cell) {
 		all.Served += c.Served / float64(len(cells))
 		all.Median += c.Median
 		all.P99 += c.P99
-		all.FailedGets += c.FailedGets
+		all.FailedGets = max(all.FailedGets, c.FailedGets)
 		all.LostLeases = max(all.LostLeases, c.LostLeases)
 		all.Overruns = max(all.Overruns, c.Overruns)
 		all.Recovery = max(all.Recovery, c.Recovery)
@@ -47,7 +47,6 @@ func combine(cells []conditions.Cell) (all conditions.Cell) {
 	}
 	all.Median /= time.Duration(max(serving, 1))
 	all.P99 /= time.Duration(max(serving, 1))
-	all.FailedGets = (all.FailedGets + len(cells)/2) / len(cells)
 	return all
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock/dev/chaos/sim/fixed"
+	"github.com/warlock-go/warlock/dev/chaos/sim/seededrt"
 )
 
 var seed = flag.Uint64("seed", 0, "the seed that TestStory runs, and TestSeedsRepeat starts at")
@@ -44,6 +45,9 @@ func TestMain(m *testing.M) {
 // The library keeps its guarantees for the fixed seeds. Each seed runs in its own
 // process, so that it does not depend on earlier seeds.
 func TestSeeds(t *testing.T) {
+	if os.Getenv("WARLOCK_REQUIRE_REPLAY") == "1" && program() == os.Args[0] && !seededrt.Active() {
+		t.Fatal("the runtime is not seeded, and WARLOCK_REQUIRE_REPLAY=1")
+	}
 	for _, seed := range fixed.Seeds() {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
