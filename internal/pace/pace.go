@@ -66,7 +66,7 @@ const (
 
 	// For a request that was sent without a limit, the load is at least the number of queued ones, up
 	// to this many. Otherwise a client with few open connections would start with a low limit. They
-	// have not delayed the reply, so that still measures others.
+	// are added only after the reply has been used to measure others, since they have not delayed it.
 	maxWaitingLoad = 32
 
 	// A limit is lifted if no request has tested it for this long.

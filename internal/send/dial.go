@@ -76,7 +76,7 @@ func (n *node) idleLocked(pool driver.PoolKind, state driver.Pool) int {
 // program, whose commands would otherwise wait for a slow dial.
 func (q *queue) mustLeaveConnsLocked(state driver.Pool) bool {
 	n := q.node
-	isFar := q.pace.RoundTrip(n.lastUse) > slowDialTrip
+	isFar := q.pace.RoundTrip(n.lastUse) > slowDialTrip // lastUse saves reading the clock
 	if n.dialing.ahead == 0 && !isFar {
 		return false
 	}
@@ -86,18 +86,20 @@ func (q *queue) mustLeaveConnsLocked(state driver.Pool) bool {
 			used++
 		}
 	}
+	idle := n.idleLocked(driver.MainPool, state)
+	areDialsSlow := isFar || time.Since(n.dialing.since) > quickDialTrips*q.pace.Latency()
 	switch {
 	case used == 0:
 		return false // locks may always have one
 	case n.dialing.ahead > 0 && 2*used >= state.Open:
 		return true // dials may hang, so locks get only half
-	case isFar || time.Since(n.dialing.since) > quickDialTrips*q.pace.Latency():
-		// Dials are slow, so the program keeps enough for its need to double.
-		idle := n.idleLocked(driver.MainPool, state)
-		theirs := state.InUse + state.Idle - idle - n.connections.singles
-		return idle > 0 && idle <= max(1, theirs)
+	case !areDialsSlow || idle <= 0:
+		return false
+	case used < softLimit:
+		return idle == 1 && used > 1 && !isFar // Open may include logins that hang
 	}
-	return false
+	// The program keeps enough for its need to double. It has all that is neither idle nor ours.
+	return idle <= max(1, state.InUse+state.Idle-idle-n.connections.singles)
 }
 
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
@@ -123,7 +125,8 @@ func (q *queue) isRushedLocked(r *request) bool {
 		return false
 	}
 	pools := q.node.server.Pools()
-	trips := min(q.lenLocked()/max(1, pools.Main.Open/2), 2*quickDialTrips)
+	oneByOne := q.lenLocked() / max(1, pools.Main.Open/2) // round trips over half of the main pool
+	trips := min(oneByOne, 2*quickDialTrips)
 	return pools.Pipeline.Open == 0 && r.timeLeft() < time.Duration(trips)*q.pace.Base()
 }
 

@@ -113,7 +113,7 @@ func TestMainPoolGrowsWithTheLoad(t *testing.T) {
 	})
 }
 
-// The program has 4 of 10 connections in use, and logins hang.
+// The program has 8 of 20 connections in use, and logins hang.
 func TestProgramKeepsIdleConnectionsWhileDialsAreSlow(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var hang atomic.Bool
@@ -125,8 +125,8 @@ func TestProgramKeepsIdleConnectionsWhileDialsAreSlow(t *testing.T) {
 				return nil
 			}
 		})
-		redistest.FillPools(t, client, 10, 0)
-		for range 4 {
+		redistest.FillPools(t, client, 20, 0)
+		for range 8 {
 			conn := client.Conn()
 			defer conn.Close()
 			conn.Ping(t.Context())
@@ -137,8 +137,8 @@ func TestProgramKeepsIdleConnectionsWhileDialsAreSlow(t *testing.T) {
 		hang.Store(true)
 		defer sendEach(t, send.NewPipeline(client), 300, time.Second).Wait()
 		time.Sleep(50*ms + ms/2)
-		if n := client.PoolStats().IdleConns; n != 4 {
-			t.Errorf("the program has %d idle connections, want 4", n)
+		if n := client.PoolStats().IdleConns; n != 8 {
+			t.Errorf("the program has %d idle connections, want 8", n)
 		}
 	})
 }

@@ -23,8 +23,9 @@ const (
 	readOnlyMemory = time.Minute
 
 	// An address may lead to replicas as well as to the master. So before the server counts as
-	// read-only, a new connection is tried for each waiting request, up to this many.
-	maxRejected = 16
+	// read-only, a new connection is tried for each waiting request, within these limits.
+	maxRejected     = 12
+	maxRejectedTime = 300 * time.Millisecond
 )
 
 // readOnlyState is what a node knows about whether its server is read-only.
@@ -36,9 +37,10 @@ type readOnlyState struct {
 	first, last time.Time // of those rejections
 
 	// See blamesServerLocked.
-	pools    driver.Pools
-	poolsAt  time.Time
-	rejected int // new connections since then
+	pools      driver.Pools
+	poolsAt    time.Time
+	rejected   int       // new connections, since a request last got past them
+	rejectedAt time.Time // the first of those
 
 	diverted []*request  // some may have been withdrawn
 	timer    *time.Timer // sends one of them as a trial; nil if there are none
@@ -69,9 +71,11 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 	if f.symptomOf(result.Err) != driver.ReadOnly {
 		if r.breaks > 0 && result.Err == nil { // another connection works; see blamesServerLocked
 			s.poolsAt = time.Time{}
+			s.rejected = 0
 		}
 		if s.err != nil && !result.IsMissing() && !s.triedAt[r.Script].IsZero() {
 			s.err = nil
+			s.rejected = 0
 			n.client.requeueLocked(s.takeDiverted())
 		}
 		return
@@ -108,14 +112,17 @@ func (f *flight) blamesServerLocked() bool {
 	s, pools := &n.readOnly, n.server.Pools()
 	if time.Since(s.poolsAt).Abs() >= time.Second {
 		s.pools, s.poolsAt = pools, time.Now()
-		s.rejected = 0
 	}
 	if f.found != mustDial && !pools.HaveTurnedOver(s.pools) {
 		return false
 	}
+	if s.rejected == 0 {
+		s.rejectedAt = time.Now()
+	}
 	s.rejected++
 	waiting := len(f.requests) + q.lenLocked() + q.pace.InFlight + len(n.sweeps[driver.ReadOnly].held)
-	return s.within(readOnlyMemory) != nil || s.rejected >= min(waiting, maxRejected)
+	return s.within(readOnlyMemory) != nil || s.rejected >= min(waiting, maxRejected) ||
+		time.Since(s.rejectedAt) >= maxRejectedTime
 }
 
 // divertLocked keeps the new request r from a server that would reject it, and reports whether it
