@@ -24,6 +24,9 @@ const (
 	// With longer round trips than this, a dial takes seconds.
 	slowDialTrip = 500 * time.Millisecond
 
+	// While dials are slow, locks may use this many connections however busy the program is.
+	minMainConns = 4
+
 	// dialMemory is how long a failed dial or an idle connection gives reason to expect another.
 	dialMemory = defaultOverdueAfter
 
@@ -95,8 +98,10 @@ func (q *queue) mustLeaveConnsLocked(state driver.Pool) bool {
 		return true // dials may hang, so locks get only half
 	case !areDialsSlow || idle <= 0:
 		return false
-	case used < softLimit:
-		return idle == 1 && used > 1 && !isFar // Open may include logins that hang
+	case used < minMainConns:
+		// Logins that hang count as open, so half could be all that work. Leave the last one, unless
+		// locks have only one, or each takes long to serve a call.
+		return idle == 1 && used > 1 && !isFar
 	}
 	// The program keeps enough for its need to double. It has all that is neither idle nor ours.
 	return idle <= max(1, state.InUse+state.Idle-idle-n.connections.singles)

@@ -113,8 +113,17 @@ func TestMainPoolGrowsWithTheLoad(t *testing.T) {
 	})
 }
 
-// The program has 8 of 20 connections in use, and logins hang.
+// The program has some of 20 connections in use, and logins hang. It keeps as many idle ones,
+// except that locks get four.
 func TestProgramKeepsIdleConnectionsWhileDialsAreSlow(t *testing.T) {
+	for inUse, want := range map[int]uint32{7: 7, 13: 3} {
+		if n := idleWhileLoginsHang(t, inUse); n != want {
+			t.Errorf("with %d connections in use, %d are idle, want %d", inUse, n, want)
+		}
+	}
+}
+
+func idleWhileLoginsHang(t *testing.T, inUse int) (idle uint32) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var hang atomic.Bool
 		client := s.Client(func(o *redis.Options) {
@@ -126,21 +135,20 @@ func TestProgramKeepsIdleConnectionsWhileDialsAreSlow(t *testing.T) {
 			}
 		})
 		redistest.FillPools(t, client, 20, 0)
-		for range 8 {
+		for range inUse {
 			conn := client.Conn()
 			defer conn.Close()
 			conn.Ping(t.Context())
 		}
-		s.Link.SetDelay(ms)
+		s.Link.SetDelay(ms / 2)  // so the logins count as slow once their head start is over
 		var packets atomic.Int64 // so that no two replies arrive at one instant
 		s.Link.SetJitter(func(int) time.Duration { return time.Duration(packets.Add(1)) })
 		hang.Store(true)
 		defer sendEach(t, send.NewPipeline(client), 300, time.Second).Wait()
 		time.Sleep(50*ms + ms/2)
-		if n := client.PoolStats().IdleConns; n != 8 {
-			t.Errorf("the program has %d idle connections, want 8", n)
-		}
+		idle = client.PoolStats().IdleConns
 	})
+	return idle
 }
 
 // The burst has time for a login and its own round trip, but not for a PING's.

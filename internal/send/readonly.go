@@ -116,8 +116,8 @@ func (f *flight) blamesServerLocked() bool {
 	if f.found != mustDial && !pools.HaveTurnedOver(s.pools) {
 		return false
 	}
-	if s.rejected == 0 {
-		s.rejectedAt = time.Now()
+	if s.rejected == 0 || time.Since(s.rejectedAt).Abs() >= readOnlyMemory {
+		s.rejected, s.rejectedAt = 0, time.Now()
 	}
 	s.rejected++
 	waiting := len(f.requests) + q.lenLocked() + q.pace.InFlight + len(n.sweeps[driver.ReadOnly].held)
