@@ -54,6 +54,9 @@ func (e *estimate) latency() time.Duration {
 	return min(e.periods[0].latency(), e.periods[1].latency())
 }
 
+// lasting returns the part of others that two periods have had, so that it was not just a pause.
+func (e *estimate) lasting() time.Duration { return min(e.others, e.latency()) }
+
 func slowBeyond(roundTrip time.Duration) time.Duration { return roundTrip*5/4 + Slack }
 
 func (e *estimate) slowAfter() time.Duration { return slowBeyond(e.base) }
@@ -66,6 +69,9 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 		e.periodStart, e.periodSize = now, inFlight
 	}
 	e.periods[0] = e.periods[0].plus(sample)
+	if e.others >= minJump && sample.latency() < e.others*2/5 { // that was only a pause
+		e.others = e.base
+	}
 	if sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight() || e.isJump(sample) {
 		e.others = sample.latency()
 	}

@@ -62,7 +62,7 @@ func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
 	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.others
 	cost := e.lowestCost()
 	switch now, last := e.periods[0], e.periods[1]; {
-	case max(now.latency(), last.latency())-e.others > waryDelay+2*e.others:
+	case max(now.latency(), last.latency())-e.others > waryDelay+2*e.lasting():
 		cost = max(now.cost(), last.cost()) // replies lag behind a backlog that may still be growing
 	case own > allowed*5/4 || kind == Ballot: // the lowest was too hopeful, or is too risky
 		cost = e.recent().cost()
@@ -79,7 +79,7 @@ func (e *estimate) probes(n int) bool {
 
 // allowedDelay returns how much our requests may add to the latency of one with timeLeft.
 func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
-	allowed := max(Slack, min((timeLeft-e.others)/2, maxOwnDelay+2*e.others))
+	allowed := max(Slack, min((timeLeft-e.others)/2, maxOwnDelay+2*e.lasting()))
 
 	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
 	// rises however tight the deadline.

@@ -64,9 +64,9 @@ const (
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.
 	stalledRequests = 4
 
-	// For a request that was sent without a limit, the load is at least the number of queued ones, up
-	// to this many. Otherwise a client with few open connections would start with a low limit. They
-	// are added only after the reply has been used to measure others, since they have not delayed it.
+	// Until there is a limit, the load is at least the number of queued requests, up to this many.
+	// Otherwise a client with few open connections would start with a low limit. They have not delayed
+	// the reply, so they are added only after it has been used to measure others.
 	maxWaitingLoad = 32
 
 	// A limit is lifted if no request has tested it for this long.
@@ -78,10 +78,9 @@ const (
 type Pace struct {
 	InFlight int // the caller keeps this count
 
-	state     state
-	estimate  estimate
-	answered  time.Time // when the request with the latest reply was sent
-	freeUntil time.Time // when a stall last ended the state free
+	state    state
+	estimate estimate
+	answered time.Time // when the request with the latest reply was sent
 
 	// These are valid during a stall.
 	stalledAt   time.Time // when it was noticed
@@ -115,7 +114,7 @@ func (p *Pace) RoundTrip(now time.Time) time.Duration {
 	if now.Sub(e.periodStart) > limitLifetime { // the trouble may have ended unseen
 		return e.base
 	}
-	return max(e.base, min(e.others, e.latency()))
+	return max(e.base, e.lasting())
 }
 
 // A Reply describes the answer to some requests that were sent together.
@@ -136,7 +135,7 @@ func (p *Pace) OnReply(now time.Time, r Reply) {
 	}
 	p.answered = r.Sent
 	e.add(now, sample, p.InFlight)
-	if p.state == free || !r.Sent.After(p.freeUntil) {
+	if p.state == free {
 		e.periods[0].load += r.Requests * max(0, min(r.Queued, maxWaitingLoad)-r.Load)
 	}
 	p.state = p.stateAfterReply(r.Queued)
@@ -180,7 +179,6 @@ func (p *Pace) OnOverdue(now, sent time.Time) {
 		p.state = stalledBehind
 	} else {
 		p.state = stalled
-		p.freeUntil = now
 	}
 }
 

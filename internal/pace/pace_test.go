@@ -117,20 +117,24 @@ func TestFewRequestsGoDuringAStall(t *testing.T) {
 // The client has one open connection when the server becomes slow, so its other calls wait.
 func TestFirstLimitCountsTheQueue(t *testing.T) {
 	const queued = 100
-	for name, latency := range map[string]time.Duration{"late": 300 * ms, "overdue": 800 * ms} {
-		c := newClient()
-		sent := c.now
-		if name == "overdue" {
-			c.OnOverdue(sent.Add(500*ms), sent)
-		}
-		for range 2 {
-			c.now = sent.Add(latency)
-			c.Resume(c.now, queued)
-			c.OnReply(c.now, Reply{Sent: sent, Requests: 1, Load: 1, Queued: queued})
-		}
-		if got := c.limit(2 * latency); got < 2*maxWaitingLoad {
-			t.Errorf("%s: the limit is %d, want at least %d", name, got, 2*maxWaitingLoad)
-		}
+	c := newClient()
+	sent := c.now
+	c.now = sent.Add(300 * ms)
+	for range 2 {
+		c.OnReply(c.now, Reply{Sent: sent, Requests: 1, Load: 1, Queued: queued})
+	}
+	if got := c.limit(600 * ms); got < 2*maxWaitingLoad {
+		t.Errorf("the limit is %d, want at least %d", got, 2*maxWaitingLoad)
+	}
+}
+
+// A pause looks like a slow neighbor until a reply is quick. It must not excuse the next backlog.
+func TestPauseIsForgotten(t *testing.T) {
+	c := newClient()
+	c.replies(1, 1, 700*ms)
+	c.replies(1, 50, 200*ms)
+	if got := c.RoundTrip(c.now); got != ms {
+		t.Errorf("the round trip is %v, want %v", got, ms)
 	}
 }
 

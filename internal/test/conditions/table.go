@@ -97,7 +97,9 @@ func slowRows() []Row {
 func patientRows() []Row {
 	// It always has several requests in flight.
 	busy := Load{Deadline: 3 * second, Idle: 30, IdlePipelines: 8, RoundTrip: 30 * ms}
+	crowded := Load{Rate: 500, Deadline: 2 * second, PoolSize: 20, RoundTrip: 10 * ms}
 	return []Row{
+		{Condition: far(700 * ms).lasting(5 * second), Load: crowded},
 		{Condition: far(600 * ms), Load: Load{Rate: 100, Deadline: 1500 * ms}},
 		{Condition: far(800 * ms), Load: Load{Way: Mutex, Rate: 100, Deadline: 2 * second}},
 		{Condition: far(800 * ms), Load: Load{Rate: 100, Deadline: 5 * second, Idle: 20}},
@@ -157,6 +159,9 @@ func overloadRows() (rows []Row) {
 	interrupted.name = "3 times the calls, after a pause"
 	interrupted.last = pauses(2*second, time.Minute).last
 	add(interrupted, StayBusy, func(*Load) {})
+	interrupted.name = "3 times the calls, after a short pause"
+	interrupted.last = pauses(700*ms, time.Minute).last
+	add(interrupted, StayBusy, func(l *Load) { l.Deadline = 5 * second })
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: 5 * second, TTL: 5 * second} })
 	add(pause(3*second), Recover, func(*Load) {})
