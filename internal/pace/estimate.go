@@ -12,7 +12,7 @@ type estimate struct {
 	// others is the part of the latency that our requests do not cause. It is what a request took
 	// when few had been in flight for three periods, or after a jump, and no more than any period's
 	// latency since. It may include the backlog of other lock clients, so it is halved while replies
-	// take twice as long.
+	// take twice as long. It is forgotten if it was only a pause.
 	others time.Duration
 
 	periods     [8]period // the current one first
@@ -69,7 +69,7 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 		e.periodStart, e.periodSize = now, inFlight
 	}
 	e.periods[0] = e.periods[0].plus(sample)
-	if e.others >= minJump && sample.latency() < e.others*2/5 { // that was only a pause
+	if e.wasPause(sample) {
 		e.others = e.base
 	}
 	if sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight() || e.isJump(sample) {
@@ -86,6 +86,12 @@ func (e *estimate) isJump(sample period) bool {
 	before := e.periods[2].plus(e.periods[3])
 	return before.requests > 0 && before.latency() <= e.slowAfter() &&
 		sample.load*before.requests <= 2*before.load*sample.requests
+}
+
+// wasPause reports whether others has only just jumped, and sample shows that this is over.
+func (e *estimate) wasPause(sample period) bool {
+	return e.others >= minJump && sample.latency() < e.others*2/5 &&
+		e.periods[3].latency() <= e.slowAfter()
 }
 
 // periodIsOver reports whether the next reply starts a period. That is so once the period has as

@@ -11,10 +11,10 @@ import "time"
 
 const (
 	// If callers have plenty of time, our requests may add maxOwnDelay to the latency, plus twice
-	// others: a large batch takes several turns of a server's slow event loop.
+	// the lasting part of others: a large batch takes several turns of a server's slow event loop.
 	maxOwnDelay = 900 * time.Millisecond
 
-	// Beyond this delay, again plus twice others, the limit follows the highest cost.
+	// Beyond this delay, with the same addition, the limit follows the highest cost.
 	waryDelay = maxOwnDelay / 2
 
 	// Our requests count as the cause of at least this share of a latency, because others may only

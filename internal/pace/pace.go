@@ -58,7 +58,8 @@ const (
 	// fewRequests in flight are not what makes a server slow, unless it has very many clients.
 	fewRequests = 3
 
-	// A backlog of our own takes several round trips to add this much to the latency.
+	// A backlog of our own takes several round trips to add this much to the latency. So a jump of
+	// this size is a pause, or a lasting delay.
 	minJump = 400 * time.Millisecond
 
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.

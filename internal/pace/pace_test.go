@@ -118,23 +118,47 @@ func TestFewRequestsGoDuringAStall(t *testing.T) {
 func TestFirstLimitCountsTheQueue(t *testing.T) {
 	const queued = 100
 	c := newClient()
-	sent := c.now
-	c.now = sent.Add(300 * ms)
-	for range 2 {
+	for _, latency := range []time.Duration{100 * ms, 320 * ms, 320 * ms} {
+		sent := c.now
+		c.now = sent.Add(latency)
 		c.OnReply(c.now, Reply{Sent: sent, Requests: 1, Load: 1, Queued: queued})
 	}
-	if got := c.limit(600 * ms); got < 2*maxWaitingLoad {
-		t.Errorf("the limit is %d, want at least %d", got, 2*maxWaitingLoad)
+	// Each of maxWaitingLoad requests costs 10 ms. The first reply has measured others.
+	if got, want := c.limit(time.Second), 66; got != want {
+		t.Errorf("the limit is %d, want %d", got, want)
 	}
 }
 
 // A pause looks like a slow neighbor until a reply is quick. It must not excuse the next backlog.
 func TestPauseIsForgotten(t *testing.T) {
+	for slowRounds, want := range map[int]time.Duration{1: ms, 6: 200 * ms} {
+		c := newClient()
+		c.replies(slowRounds, 1, 700*ms)
+		c.replies(1, 50, 200*ms)
+		if got := c.RoundTrip(c.now); got != want {
+			t.Errorf("after %d slow rounds, the round trip is %v, want %v", slowRounds, got, want)
+		}
+	}
+}
+
+// One slow period does not yet allow a longer backlog.
+func TestOnlyALastingDelayAllowsMore(t *testing.T) {
+	for rounds, want := range map[int]time.Duration{1: 902 * ms, 2: 2300 * ms} {
+		c := newClient()
+		c.replies(rounds, 1, 700*ms)
+		if got := c.estimate.allowedDelay(time.Hour); got != want {
+			t.Errorf("after %d slow rounds, %v are allowed, want %v", rounds, got, want)
+		}
+	}
+}
+
+// The cost has risen from 5 to 8 ms, and the backlog is long.
+func TestLongBacklogUsesTheHighestCost(t *testing.T) {
 	c := newClient()
-	c.replies(1, 1, 700*ms)
-	c.replies(1, 50, 200*ms)
-	if got := c.RoundTrip(c.now); got != ms {
-		t.Errorf("the round trip is %v, want %v", got, ms)
+	c.overload()
+	c.replies(1, 75, 600*ms)
+	if got, want := c.limit(time.Hour), 113; got != want {
+		t.Errorf("the limit is %d, want %d", got, want)
 	}
 }
 

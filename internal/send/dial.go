@@ -24,7 +24,7 @@ const (
 	// With longer round trips than this, a dial takes seconds.
 	slowDialTrip = 500 * time.Millisecond
 
-	// While dials are slow, locks may use this many connections however busy the program is.
+	// While dials are slow, locks that use this many connections leave the program room to grow.
 	minMainConns = 4
 
 	// dialMemory is how long a failed dial or an idle connection gives reason to expect another.

@@ -39,7 +39,7 @@ type readOnlyState struct {
 	// See blamesServerLocked.
 	pools      driver.Pools
 	poolsAt    time.Time
-	rejected   int       // new connections, since a request last got past them
+	rejected   int       // new connections, until a request gets past, or for readOnlyMemory
 	rejectedAt time.Time // the first of those
 
 	diverted []*request  // some may have been withdrawn
