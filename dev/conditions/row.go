@@ -10,8 +10,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/conditions"
 )
 
-// One run can favor any contender, above all in a burst. So a row that falls short is judged on this
-// many seeds, which include the ones that it has run.
+// One run can favor any contender, above all in a burst. So a row that falls short is judged on
+// this many seeds, which include the ones that it has run.
 const verdictSeeds = 10
 
 // A rowRun is a row whose cells are running.
