@@ -34,3 +34,19 @@ func TestSampleFor(t *testing.T) {
 		}
 	}
 }
+
+// The gate would stay green if it lost cases.
+func TestOnlyAPlainRunLeavesCasesOut(t *testing.T) {
+	t.Setenv("WARLOCK_LONG_TESTS", "")
+	for all, want := range map[string][]string{"": {"first"}, "1": {"first", "second", "variant"}} {
+		t.Setenv("WARLOCK_ALL_CASES", all)
+		got := redistest.SampleFirst("first", "second")
+		t.Run("variant", func(t *testing.T) {
+			redistest.SkipUnlessAllCases(t)
+			got = append(got, "variant")
+		})
+		if !slices.Equal(got, want) {
+			t.Errorf("with WARLOCK_ALL_CASES=%s, %v ran, want %v", all, got, want)
+		}
+	}
+}
