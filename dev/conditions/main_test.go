@@ -57,7 +57,8 @@ func TestJudge(t *testing.T) {
 			"fails 9 of the program's commands, and no release over 5",
 		}},
 	} {
-		if got := judge(conditions.Row{Goal: c.goal}, c.cell, others); !slices.Equal(got, c.want) {
+		got := judge(conditions.Row{Goal: c.goal}, result{Cell: c.cell}, others)
+		if !slices.Equal(got, c.want) {
 			t.Errorf("%v: got %q, want %q", c.cell, got, c.want)
 		}
 	}
@@ -65,7 +66,7 @@ func TestJudge(t *testing.T) {
 
 // A good run does not make up for a lost lease.
 func TestCombine(t *testing.T) {
-	got := combine([]conditions.Cell{
+	got := combine(checkout, []conditions.Cell{
 		{Served: 90, Median: 10, P99: 20, FailedGets: 8},
 		{Served: 60, Median: 30, P99: 40},
 		{LostLeases: 1, Overruns: 2, Recovery: 3},
@@ -73,7 +74,21 @@ func TestCombine(t *testing.T) {
 	want := conditions.Cell{
 		Served: 50, Median: 20, P99: 30, FailedGets: 8, LostLeases: 1, Overruns: 2, Recovery: 3,
 	}
-	if got != want {
-		t.Errorf("got %#v, want %#v", got, want)
+	if got.Cell != want {
+		t.Errorf("got %#v, want %#v", got.Cell, want)
+	}
+}
+
+func TestMeanDoesNotHideACollapse(t *testing.T) {
+	good := slices.Repeat([]conditions.Cell{{Served: 100}}, 9)
+	others := []result{combine("release", good)}
+	for served, want := range map[float64][]string{
+		50: nil,
+		40: {"serves 40% in its worst run, and release 100%"},
+	} {
+		c := combine(checkout, slices.Concat(good, []conditions.Cell{{Served: served}}))
+		if got := judge(conditions.Row{Goal: conditions.KeepUp}, c, others); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

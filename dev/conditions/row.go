@@ -83,7 +83,7 @@ func (r *rowRun) runUpTo(ctx context.Context, seeds int) {
 func (r *rowRun) results() (results []result) {
 	for i, c := range r.contenders {
 		if len(r.cells[i]) > 0 {
-			results = append(results, result{Cell: combine(r.cells[i]), name: c.name})
+			results = append(results, combine(c.name, r.cells[i]))
 		}
 	}
 	return results
@@ -95,7 +95,7 @@ func (r *rowRun) faults() []string {
 		return nil
 	}
 	results := r.results()
-	return judge(conditions.Table[r.index], results[0].Cell, results[1:])
+	return judge(conditions.Table[r.index], results[0], results[1:])
 }
 
 // report waits for the cells, prints them, and reports whether the first is good enough.
@@ -106,9 +106,12 @@ func (r *rowRun) report(out io.Writer) (ok bool) {
 		fmt.Fprintf(out, "\tfell short, so it ran %d seeds\n", r.seeds)
 	}
 	for _, result := range r.results() {
-		if result.name == none {
+		switch {
+		case result.name == none:
 			fmt.Fprintf(out, "\t%-10s gets=%d\n", none, result.FailedGets)
-		} else {
+		case result.worst < result.Served-shareSlack:
+			fmt.Fprintf(out, "\t%-10s %v worst=%.1f%%\n", result.name, result.Cell, result.worst)
+		default:
 			fmt.Fprintf(out, "\t%-10s %v\n", result.name, result.Cell)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 const (
 	shareOfBest     = 0.85 // of the calls that the best other contender serves
 	shareSlack      = 1    // in percent of all calls, for rows in which nobody serves many
+	shareOfWorst    = 0.5  // of that contender's worst run, because a mean can hide a collapse
 	shareOfCapacity = 0.8
 	maxRecovery     = 3 * time.Second
 
@@ -27,14 +28,17 @@ const (
 // A result is a contender's cell.
 type result struct {
 	conditions.Cell
-	name string
+	name  string
+	worst float64 // the least share that it has served in any run
 }
 
-// combine returns the mean of cells, but the worst of what must hold in every run.
-func combine(cells []conditions.Cell) (all conditions.Cell) {
+// combine returns the mean of a contender's cells, but the worst of what must hold in every run.
+func combine(name string, cells []conditions.Cell) result {
+	all := result{name: name, worst: 100}
 	serving := 0 // the others have no waits
 	for _, c := range cells {
 		all.Served += c.Served / float64(len(cells))
+		all.worst = min(all.worst, c.Served)
 		all.Median += c.Median
 		all.P99 += c.P99
 		all.FailedGets = max(all.FailedGets, c.FailedGets)
@@ -51,7 +55,7 @@ func combine(cells []conditions.Cell) (all conditions.Cell) {
 }
 
 // judge returns the ways in which c falls short in row r, given the cells of the others.
-func judge(r conditions.Row, c conditions.Cell, others []result) (faults []string) {
+func judge(r conditions.Row, c result, others []result) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	if c.LostLeases > 0 {
 		fault("loses %d leases", c.LostLeases)
@@ -69,6 +73,8 @@ func judge(r conditions.Row, c conditions.Cell, others []result) (faults []strin
 	switch {
 	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():
 		fault("serves %.0f%% of the calls, of a capacity of %.0f%%", c.Served, r.Capacity())
+	case r.Goal != conditions.Recover && c.worst < shareOfWorst*best.worst-shareSlack:
+		fault("serves %.0f%% in its worst run, and %s %.0f%%", c.worst, best.name, best.worst)
 	case r.Goal != conditions.KeepUp:
 	case c.Served < min(shareOfBest*best.Served, best.Served-shareSlack):
 		fault("serves %.0f%% of the calls, and %s %.0f%%", c.Served, best.name, best.Served)

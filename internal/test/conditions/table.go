@@ -77,6 +77,7 @@ func slowRows() []Row {
 		{Condition: slowConnections(700 * ms), Load: Load{Deadline: second}},
 		{Condition: pauses(300*ms, 400*ms), Load: Load{Deadline: 500 * ms}},
 		{Condition: replicaLag(130 * ms), Load: Load{Deadline: 250 * ms, Replicas: 1}},
+		{Condition: neighbor(60 * ms), Load: Load{Deadline: 250 * ms, PoolSize: 100}},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms}},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms, IDs: 1000}},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms, Processes: 10, Rate: 500}},
