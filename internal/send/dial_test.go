@@ -102,13 +102,31 @@ func sendEach(t *testing.T, sender send.Sender, n int, d time.Duration) *sync.Wa
 // A request that finds the main pool busy uses a pipeline. The pool must grow all the same.
 func TestMainPoolGrowsWithTheLoad(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		redistest.FillPools(t, client, 1, 1)
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 10 })
+		redistest.FillPools(t, client, 1, 4)
 		s.Link.SetDelay(ms)
-		sendEach(t, send.NewPipeline(client), 2, 3*ms).Wait()
-		time.Sleep(time.Second)
-		if n := client.PoolStats().IdleConns; n != 2 {
-			t.Errorf("the main pool has %d idle connections, want 2", n)
+		sender := send.NewPipeline(client)
+		for want := uint32(2); want <= 4; want++ { // one PING at a time, and each gives its room back
+			sendEach(t, sender, 10, 10*ms).Wait()
+			time.Sleep(100 * ms)
+			if n := client.PoolStats().IdleConns; n != want {
+				t.Errorf("the main pool has %d idle connections, want %d", n, want)
+			}
+		}
+	})
+}
+
+// A dial would take the program seconds, so locks leave it an idle connection.
+func TestProgramKeepsAnIdleConnectionToAFarServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 20 })
+		redistest.FillPools(t, client, 6, 4)
+		s.Link.SetDelay(300 * ms)
+		sender := send.NewPipeline(client).Client()
+		sendWithin(t.Context(), t, sender, time.Second)
+		defer sendEach(t, sender, 8, time.Second).Wait()
+		if n := client.PoolStats().IdleConns; n != 1 {
+			t.Errorf("the main pool has %d idle connections, want 1", n)
 		}
 	})
 }
