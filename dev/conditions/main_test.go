@@ -37,6 +37,7 @@ func TestJudge(t *testing.T) {
 	others := []result{
 		{name: "quick", Cell: cell{Served: 30, Median: 10 * ms, FailedGets: 5}},
 		{name: "release", Cell: cell{Served: 90, Median: 100 * ms}},
+		{name: "collapsed", Cell: cell{FailedGets: 100, Recovery: 6 * time.Second}},
 		{name: plain, Cell: cell{Served: 100, Median: ms, FailedGets: 50}},
 		{name: none, Cell: cell{Served: 100}},
 	}
@@ -54,7 +55,7 @@ func TestJudge(t *testing.T) {
 		{recovers, cell{}, nil},
 		{recovers, cell{LostLeases: 1, Overruns: 2, FailedGets: 9, Recovery: 3100 * ms}, []string{
 			"loses 1 leases", "2 calls ignore their deadline", "takes 3.1 s to recover",
-			"fails 9 of the program's commands, and no release over 5",
+			"fails 9 of the program's commands, of 8 allowed",
 		}},
 	} {
 		got := judge(conditions.Row{Goal: c.goal}, result{Cell: c.cell}, others)

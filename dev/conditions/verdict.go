@@ -23,6 +23,10 @@ const (
 	// The program may have this many more failed commands than with the worst release, or without
 	// locks. A release can do better than that, because its dials fill the pool.
 	getSlack = 3
+
+	// A release that does not recover fails most commands, and would excuse any number. So its count
+	// is divided by this.
+	collapseDivisor = 20
 )
 
 // A result is a contender's cell.
@@ -68,7 +72,7 @@ func judge(r conditions.Row, c result, others []result) (faults []string) {
 	}
 	best, bestRelease, mostGets := compare(others)
 	if bestRelease.name != "" && c.FailedGets > mostGets+getSlack {
-		fault("fails %d of the program's commands, and no release over %d", c.FailedGets, mostGets)
+		fault("fails %d of the program's commands, of %d allowed", c.FailedGets, mostGets+getSlack)
 	}
 	switch {
 	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():
@@ -90,7 +94,11 @@ func judge(r conditions.Row, c result, others []result) (faults []string) {
 // commands of the program that fail with a release or without locks.
 func compare(results []result) (best, bestRelease result, mostGets int) {
 	for _, r := range results {
-		if r.name != plain {
+		switch {
+		case r.name == plain:
+		case r.Recovery > maxRecovery:
+			mostGets = max(mostGets, r.FailedGets/collapseDivisor)
+		default:
 			mostGets = max(mostGets, r.FailedGets)
 		}
 		if r.name == none {

@@ -10,12 +10,15 @@ import "time"
 //  3. It probes: the latency is steady, so it may not depend on our requests at all.
 
 const (
-	// If callers have plenty of time, our requests may add maxOwnDelay to the latency, plus twice
-	// the lasting part of others: a large batch takes several turns of a server's slow event loop.
+	// If callers have plenty of time, our requests may add maxOwnDelay to the latency. With more, the
+	// program's own commands would pile up in its pool.
 	maxOwnDelay = 900 * time.Millisecond
 
-	// Beyond this delay, with the same addition, the limit follows the highest cost.
+	// Beyond this delay, the limit follows the highest cost.
 	waryDelay = maxOwnDelay / 2
+
+	// A server is very slow if others lasts beyond this. See extraDelay.
+	verySlow = 500 * time.Millisecond
 
 	// Our requests count as the cause of at least this share of a latency, because others may only
 	// have been a pause.
@@ -62,7 +65,7 @@ func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
 	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.others
 	cost := e.lowestCost()
 	switch now, last := e.periods[0], e.periods[1]; {
-	case max(now.latency(), last.latency())-e.others > waryDelay+2*e.lasting():
+	case max(now.latency(), last.latency())-e.others > waryDelay+e.extraDelay():
 		cost = max(now.cost(), last.cost()) // replies lag behind a backlog that may still be growing
 	case own > allowed*5/4 || kind == Ballot: // the lowest was too hopeful, or is too risky
 		cost = e.recent().cost()
@@ -79,7 +82,7 @@ func (e *estimate) probes(n int) bool {
 
 // allowedDelay returns how much our requests may add to the latency of one with timeLeft.
 func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
-	allowed := max(Slack, min((timeLeft-e.others)/2, maxOwnDelay+2*e.lasting()))
+	allowed := max(Slack, min((timeLeft-e.others)/2, maxOwnDelay+e.extraDelay()))
 
 	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
 	// rises however tight the deadline.
@@ -87,6 +90,16 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 		return max(allowed, e.others*3/4)
 	}
 	return allowed
+}
+
+// extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes
+// several turns of its event loop. A smaller others may well be the backlog of other lock clients,
+// and must not excuse ours.
+func (e *estimate) extraDelay() time.Duration {
+	if e.lasting() <= verySlow {
+		return 0
+	}
+	return 2 * e.lasting()
 }
 
 // ownPart scales d by the share of the recent latency that our requests have caused.

@@ -143,11 +143,22 @@ func TestPauseIsForgotten(t *testing.T) {
 
 // One slow period does not yet allow a longer backlog.
 func TestOnlyALastingDelayAllowsMore(t *testing.T) {
-	for rounds, want := range map[int]time.Duration{1: 902 * ms, 2: 2300 * ms} {
+	for rounds, want := range map[int]time.Duration{1: 900 * ms, 2: 2300 * ms} {
 		c := newClient()
 		c.replies(rounds, 1, 700*ms)
 		if got := c.estimate.allowedDelay(time.Hour); got != want {
 			t.Errorf("after %d slow rounds, %v are allowed, want %v", rounds, got, want)
+		}
+	}
+}
+
+// In an overload, others includes some of the other clients' backlog.
+func TestOnlyAVerySlowServerAllowsMore(t *testing.T) {
+	for others, want := range map[time.Duration]time.Duration{500 * ms: 900 * ms, 600 * ms: 2100 * ms} {
+		c := newClient()
+		c.replies(2, 1, others)
+		if got := c.estimate.allowedDelay(time.Hour); got != want {
+			t.Errorf("beside a delay of %v, %v are allowed, want %v", others, got, want)
 		}
 	}
 }

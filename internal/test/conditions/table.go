@@ -156,17 +156,23 @@ func overloadRows() (rows []Row) {
 	add(overload(3).lasting(6*second), StayBusy, func(l *Load) {
 		*l = Load{Rate: 1150, Deadline: 500 * ms, Processes: 10, ScriptTime: 300 * time.Microsecond}
 	})
-	interrupted := overload(3).lasting(8 * second)
-	interrupted.name = "3 times the calls, after a pause"
-	interrupted.last = pauses(2*second, time.Minute).last
-	add(interrupted, StayBusy, func(*Load) {})
-	interrupted.name = "3 times the calls, after a short pause"
-	interrupted.last = pauses(700*ms, time.Minute).last
-	add(interrupted, StayBusy, func(l *Load) { l.Deadline = 5 * second })
+	patient := func(l *Load) { l.Deadline = 5 * second }
+	add(overloadWith("after a pause", pauses(2*second, time.Minute)), StayBusy, func(*Load) {})
+	add(overloadWith("after a short pause", pauses(700*ms, time.Minute)), StayBusy, patient)
+	add(overloadWith("with pauses", pauses(500*ms, 3*second)), StayBusy, patient)
+	add(overloadWith("beside a neighbor", neighbor(100*ms)), Recover, patient)
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: 5 * second, TTL: 5 * second} })
 	add(pause(3*second), Recover, func(*Load) {})
 	return rows
+}
+
+// overloadWith adds more trouble to an overload.
+func overloadWith(name string, trouble Condition) Condition {
+	c := overload(3).lasting(8 * second)
+	c.name = "3 times the calls, " + name
+	c.last = trouble.last
+	return c
 }
 
 // dialRows have new connections that are slow, with a cold and a warm pool for pipelines.
