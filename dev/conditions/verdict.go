@@ -11,7 +11,7 @@ import (
 const (
 	shareOfBest     = 0.85 // of the calls that the best other contender serves
 	shareSlack      = 1    // in percent of all calls, for rows in which nobody serves many
-	shareOfWorst    = 0.5  // of that contender's worst run, because a mean can hide a collapse
+	shareOfWorst    = 0.5  // of any other's worst run, because a mean can hide a collapse
 	shareOfCapacity = 0.8
 	maxRecovery     = 3 * time.Second
 
@@ -71,14 +71,15 @@ func judge(r conditions.Row, c result, others []result) (faults []string) {
 		fault("takes %.1f s to recover", c.Recovery.Seconds())
 	}
 	best, bestRelease, mostGets := compare(others)
+	steady := steadiest(others)
 	if bestRelease.name != "" && c.FailedGets > mostGets+getSlack {
 		fault("fails %d of the program's commands, of %d allowed", c.FailedGets, mostGets+getSlack)
 	}
 	switch {
 	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():
 		fault("serves %.0f%% of the calls, of a capacity of %.0f%%", c.Served, r.Capacity())
-	case r.Goal != conditions.Recover && c.worst < shareOfWorst*best.worst-shareSlack:
-		fault("serves %.0f%% in its worst run, and %s %.0f%%", c.worst, best.name, best.worst)
+	case r.Goal != conditions.Recover && c.worst < shareOfWorst*steady.worst-shareSlack:
+		fault("serves %.0f%% in its worst run, and %s %.0f%%", c.worst, steady.name, steady.worst)
 	case r.Goal != conditions.KeepUp:
 	case c.Served < min(shareOfBest*best.Served, best.Served-shareSlack):
 		fault("serves %.0f%% of the calls, and %s %.0f%%", c.Served, best.name, best.Served)
@@ -88,6 +89,16 @@ func judge(r conditions.Row, c result, others []result) (faults []string) {
 			c.Median.Milliseconds(), bestRelease.name, bestRelease.Median.Milliseconds())
 	}
 	return faults
+}
+
+// steadiest returns the result whose worst run serves the most calls.
+func steadiest(results []result) (steady result) {
+	for _, r := range results {
+		if r.name != none && r.worst > steady.worst {
+			steady = r
+		}
+	}
+	return steady
 }
 
 // compare returns the result that serves the most calls, the same among the releases, and the most

@@ -17,7 +17,7 @@ const (
 	// Beyond this delay, the limit follows the highest cost.
 	waryDelay = maxOwnDelay / 2
 
-	// A server is very slow if others lasts beyond this. See extraDelay.
+	// A server is very slow if the lasting part of others exceeds this. See extraDelay.
 	verySlow = 500 * time.Millisecond
 
 	// Our requests count as the cause of at least this share of a latency, because others may only

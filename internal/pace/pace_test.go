@@ -154,7 +154,8 @@ func TestOnlyALastingDelayAllowsMore(t *testing.T) {
 
 // In an overload, others includes some of the other clients' backlog.
 func TestOnlyAVerySlowServerAllowsMore(t *testing.T) {
-	for others, want := range map[time.Duration]time.Duration{500 * ms: 900 * ms, 600 * ms: 2100 * ms} {
+	allowed := map[time.Duration]time.Duration{500 * ms: 900 * ms, 600 * ms: 2100 * ms}
+	for others, want := range allowed {
 		c := newClient()
 		c.replies(2, 1, others)
 		if got := c.estimate.allowedDelay(time.Hour); got != want {
