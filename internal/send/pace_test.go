@@ -314,6 +314,47 @@ func TestPaceGivesAWaiterItsTurn(t *testing.T) {
 	})
 }
 
+// Redis reads only part of a large batch in each turn of its event loop. So what the limit admits
+// is spread over the connections, however many requests wait behind it.
+func TestPaceSpreadsWhatItAdmits(t *testing.T) {
+	const roundTrip = 350 * ms
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		redistest.FillPools(t, client, 10, 10)
+		var mu sync.Mutex
+		largest := 0
+		client.AddHook(redistest.Hook{
+			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+				mu.Lock()
+				largest = max(largest, len(cmds))
+				mu.Unlock()
+				return next(ctx, cmds)
+			},
+		})
+		sender := send.NewPipeline(client)
+		s.Link.SetDelay(ms)
+		sendBatch(t, sender, 2, time.Second)
+		s.Link.SetDelay(roundTrip / 2)
+		for range 3 { // so there is a limit, of 78 requests
+			sendBatch(t, sender, 30, time.Minute)
+		}
+		var full sync.WaitGroup
+		defer full.Wait()
+		full.Go(func() { sendBatch(t, sender, 78, time.Minute) })
+		time.Sleep(ms)
+		mu.Lock()
+		largest = 0
+		mu.Unlock()
+		defer sendEach(t, sender, 500, time.Minute).Wait()
+		time.Sleep(roundTrip * 3 / 2)
+		mu.Lock()
+		defer mu.Unlock()
+		if largest != 32 {
+			t.Errorf("the largest batch has %d commands, want 32", largest)
+		}
+	})
+}
+
 // Callers that ask again after each reply fill the limit by themselves.
 func TestPaceStarvesNoLane(t *testing.T) {
 	lanes := []send.Lane{send.NewCall, send.Waiter, send.RepeatedRelease}
