@@ -141,6 +141,16 @@ func TestPauseIsForgotten(t *testing.T) {
 	}
 }
 
+// A neighbor's commands vary, and one reply may be much quicker than the last.
+func TestQuickerReplyIsNotTheEndOfAPause(t *testing.T) {
+	c := newClient()
+	c.replies(1, 1, time.Second)
+	c.replies(1, 50, 300*ms)
+	if got, want := c.RoundTrip(c.now), 300*ms; got != want {
+		t.Errorf("the round trip is %v, want %v", got, want)
+	}
+}
+
 // One slow period does not yet allow a longer backlog.
 func TestOnlyALastingDelayAllowsMore(t *testing.T) {
 	for rounds, want := range map[int]time.Duration{1: 900 * ms, 2: 2300 * ms} {
