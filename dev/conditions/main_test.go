@@ -37,7 +37,7 @@ func TestJudge(t *testing.T) {
 	others := []result{
 		{name: "quick", Cell: cell{Served: 30, Median: 10 * ms, FailedGets: 5}},
 		{name: "release", Cell: cell{Served: 90, Median: 100 * ms}},
-		{name: "collapsed", Cell: cell{FailedGets: 60, Recovery: 6 * time.Second}},
+		{name: "collapsed", Cell: cell{FailedGets: 24, Recovery: 6 * time.Second}},
 		{name: plain, Cell: cell{Served: 100, Median: ms, FailedGets: 50}},
 		{name: none, Cell: cell{Served: 100}},
 	}
@@ -95,7 +95,7 @@ func TestMeanDoesNotHideACollapse(t *testing.T) {
 }
 
 func TestCollapsedReleaseExcusesFewCommands(t *testing.T) {
-	collapsed := conditions.Cell{FailedGets: 200, Recovery: time.Minute}
+	collapsed := conditions.Cell{FailedGets: 80, Recovery: time.Minute}
 	if _, _, got := compare([]result{{name: "release", Cell: collapsed}}); got != 10 {
 		t.Errorf("got %d commands, want 10", got)
 	}

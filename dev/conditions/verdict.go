@@ -26,7 +26,7 @@ const (
 
 	// A release that does not recover fails most commands, and would excuse any number. So its count
 	// is divided by this.
-	collapseDivisor = 20
+	collapseDivisor = 8
 )
 
 // A result is a contender's cell.
