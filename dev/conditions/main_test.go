@@ -82,10 +82,13 @@ func TestCombine(t *testing.T) {
 
 func TestMeanDoesNotHideACollapse(t *testing.T) {
 	good := slices.Repeat([]conditions.Cell{{Served: 100}}, 9)
-	others := []result{combine("release", good)}
+	others := []result{
+		combine("release", []conditions.Cell{{Served: 90}}),
+		combine("erratic", slices.Concat(good, []conditions.Cell{{Served: 10}})),
+	}
 	for served, want := range map[float64][]string{
 		50: nil,
-		40: {"serves 40% in its worst run, and release 100%"},
+		40: {"serves 40% in its worst run, and release 90%"},
 	} {
 		c := combine(checkout, slices.Concat(good, []conditions.Cell{{Served: served}}))
 		if got := judge(conditions.Row{Goal: conditions.KeepUp}, c, others); !slices.Equal(got, want) {

@@ -69,7 +69,8 @@ func (r *rowRun) runUpTo(ctx context.Context, seeds int) {
 				r.mu.Lock()
 				defer r.mu.Unlock()
 				if err != nil {
-					r.errors = append(r.errors, fmt.Sprintf("%s did not finish seed %d: %v", c.name, seed, err))
+					text := fmt.Sprintf("%s did not finish seed %d: %v", c.name, seed, err)
+					r.errors = append(r.errors, text)
 				} else if cell != nil {
 					r.cells[i] = append(r.cells[i], *cell)
 				}

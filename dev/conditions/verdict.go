@@ -60,7 +60,9 @@ func combine(name string, cells []conditions.Cell) result {
 
 // judge returns the ways in which c falls short in row r, given the cells of the others.
 func judge(r conditions.Row, c result, others []result) (faults []string) {
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
+	fault := func(format string, args ...any) {
+		faults = append(faults, fmt.Sprintf(format, args...))
+	}
 	if c.LostLeases > 0 {
 		fault("loses %d leases", c.LostLeases)
 	}

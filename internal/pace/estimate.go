@@ -88,10 +88,10 @@ func (e *estimate) isJump(sample period) bool {
 		sample.load*before.requests <= 2*before.load*sample.requests
 }
 
-// wasPause reports whether others has only just jumped, and sample shows that this is over. Beside
-// a slow neighbor, some replies are much quicker than others too, so sample must be quick in itself.
+// wasPause reports whether others has only just jumped, and sample shows that this is over. A slow
+// neighbor's commands vary, so a sample that is merely quicker than the last shows nothing.
 func (e *estimate) wasPause(sample period) bool {
-	return e.others >= minJump && sample.latency() <= minJump/2 &&
+	return e.others >= e.base+minJump && sample.latency() <= e.base+minJump/2 &&
 		e.periods[3].latency() <= e.slowAfter()
 }
 

@@ -321,36 +321,34 @@ func TestPaceSpreadsWhatItAdmits(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		redistest.FillPools(t, client, 10, 10)
-		var mu sync.Mutex
-		largest := 0
-		client.AddHook(redistest.Hook{
-			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-				mu.Lock()
-				largest = max(largest, len(cmds))
-				mu.Unlock()
-				return next(ctx, cmds)
-			},
-		})
+		sizes := make(chan int, 1000)
+		note := func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			sizes <- len(cmds)
+			return next(ctx, cmds)
+		}
+		client.AddHook(redistest.Hook{Pipeline: note})
 		sender := send.NewPipeline(client)
 		s.Link.SetDelay(ms)
 		sendBatch(t, sender, 2, time.Second)
 		s.Link.SetDelay(roundTrip / 2)
-		for range 3 { // so there is a limit, of 78 requests
-			sendBatch(t, sender, 30, time.Minute)
+		for range 3 { // so there is a limit, of just over 155 requests
+			sendBatch(t, sender, 60, time.Minute)
 		}
 		var full sync.WaitGroup
 		defer full.Wait()
-		full.Go(func() { sendBatch(t, sender, 78, time.Minute) })
+		full.Go(func() { sendBatch(t, sender, 155, time.Minute) })
 		time.Sleep(ms)
-		mu.Lock()
-		largest = 0
-		mu.Unlock()
-		defer sendEach(t, sender, 500, time.Minute).Wait()
+		for len(sizes) > 0 {
+			<-sizes
+		}
+		defer sendEach(t, sender, 800, time.Minute).Wait()
 		time.Sleep(roundTrip * 3 / 2)
-		mu.Lock()
-		defer mu.Unlock()
-		if largest != 32 {
-			t.Errorf("the largest batch has %d commands, want 32", largest)
+		largest := 0
+		for len(sizes) > 0 {
+			largest = max(largest, <-sizes)
+		}
+		if want := 67; largest != want { // a share of the whole queue would be 160
+			t.Errorf("the largest batch has %d commands, want %d", largest, want)
 		}
 	})
 }
