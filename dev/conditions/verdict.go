@@ -11,9 +11,12 @@ import (
 const (
 	shareOfBest     = 0.85 // of the calls that the best other contender serves
 	shareSlack      = 1    // in percent of all calls, for rows in which nobody serves many
-	shareOfWorst    = 0.5  // of any other's worst run, because a mean can hide a collapse
 	shareOfCapacity = 0.8
 	maxRecovery     = 3 * time.Second
+
+	// A mean can hide a collapse, so the worst run must serve this share of any other's worst. That
+	// does not apply to a burst, which one late reply can fail whole.
+	shareOfWorst = 0.5
 
 	// The median wait may be this many times that of the release that serves the most calls, plus
 	// waitSlack. One that serves fewer may look quick only because its slow calls have failed.
@@ -80,7 +83,8 @@ func judge(r conditions.Row, c result, others []result) (faults []string) {
 	switch {
 	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():
 		fault("serves %.0f%% of the calls, of a capacity of %.0f%%", c.Served, r.Capacity())
-	case r.Goal != conditions.Recover && c.worst < shareOfWorst*steady.worst-shareSlack:
+	case r.Goal == conditions.Recover:
+	case r.Load.Burst == 0 && c.worst < shareOfWorst*steady.worst-shareSlack:
 		fault("serves %.0f%% in its worst run, and %s %.0f%%", c.worst, steady.name, steady.worst)
 	case r.Goal != conditions.KeepUp:
 	case c.Served < min(shareOfBest*best.Served, best.Served-shareSlack):

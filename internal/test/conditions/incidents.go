@@ -25,14 +25,18 @@ func incidentRows() []Row {
 	small := Load{Way: Try, Rate: 60, Deadline: 500 * ms, PoolSize: 10, RoundTrip: 30 * ms}
 	smallBurst := small
 	smallBurst.Rate, smallBurst.Burst, smallBurst.BurstAfter = 3, 200, 1800*ms
+	patientBurst := smallBurst
+	patientBurst.Deadline = second
 	nearBurst := Load{Way: Mutex, Rate: 3, Burst: 200, Deadline: 250 * ms, PoolSize: 10}
 	return slices.Concat(
 		forLoads(expiredPassword(), tightBurst, smallBurst),
-		forLoads(balancedOverReplica(), tries, small, smallBurst, nearBurst),
+		forLoads(balancedOverReplica(), tries, small, patientBurst, nearBurst),
 		forLoads(plannedFailover(), smallBurst),
 		forLoads(expiringConnections(), smallBurst),
 		forLoads(shapedTraffic(), busy),
 		[]Row{
+			// The burst has time for three dials in a row, and each may reach a replica.
+			{Condition: balancedOverReplica(), Load: smallBurst, Goal: Recover},
 			{Condition: restart(), Load: small, Goal: Recover},
 			{Condition: proxyWithoutServer(), Load: small, Goal: Recover},
 		},
