@@ -137,7 +137,8 @@ func (t *tally) refusal(r protocol.Request) (protocol.AcquireReply, error) {
 		}
 	}
 	g.HandsOff = handsOff >= t.quorum.majority || handsOff == len(t.refused) && t.split
-	g.Recalled = recalled+len(t.granted)+t.tooLow >= t.quorum.majority && recalled > 0
+	mayGrant := recalled + len(t.granted) + t.tooLow + len(t.pending) // once the recall has worked
+	g.Recalled = recalled > 0 && mayGrant >= t.quorum.majority
 	g.Holder, g.Remaining = t.holder()
 	return g, nil
 }

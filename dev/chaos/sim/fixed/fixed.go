@@ -65,6 +65,8 @@ var crowds = []uint64{
 	2616,       // a quorum
 	2086, 2619, // a reader that waited behind others blamed Redis
 	2553, // a served waiter was stuck in a request of its own
+
+	1704371623, // a try did not wait for a recall while a server of the quorum had not replied
 }
 
 // checkerLimits are correct runs at the limits of the checkers.
