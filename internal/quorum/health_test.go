@@ -60,6 +60,28 @@ func TestStalledServerIsSkippedUntilItReplies(t *testing.T) {
 	})
 }
 
+// Requests to a server that is skipped fail at once, so there is no reason to put them off.
+func TestBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &health{}
+		check := func(state string, want bool) {
+			if got := h.hasBacklog(time.Now()); got != want {
+				t.Errorf("%s: hasBacklog is %v, want %v", state, got, want)
+			}
+		}
+		for range minBacklog {
+			h.begin(time.Now().Add(time.Second))
+		}
+		check("healthy", false)
+		h.begin(time.Now())(errBroken)
+		check("skipped after a failure", false)
+		time.Sleep(backoff.Min)
+		check("no longer skipped", true)
+		time.Sleep(time.Second)
+		check("stalled", false)
+	})
+}
+
 // Cancellations and local errors do not change a server's health.
 func TestHealthIgnoresLocalErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -151,6 +152,60 @@ func TestSlowServerSkipsEndedIDs(t *testing.T) {
 			t.Errorf("%d IDs and %d peers are kept", ids, peers)
 		}
 	})
+}
+
+// failWithPending makes the last server one that has failed, and has n requests in flight that end
+// only when reply is called.
+func (s *fixture) failWithPending(n int) (reply func()) {
+	h := &s.quorum.servers[2].health
+	h.begin(time.Now())(errBroken)
+	time.Sleep(backoff.Min)
+	var ends []func(error)
+	for range n {
+		ends = append(ends, h.begin(time.Now().Add(time.Hour)))
+	}
+	return func() {
+		for _, end := range ends {
+			end(nil)
+		}
+	}
+}
+
+// A server with a backlog is sent nothing for locks that the others grant, until it is back.
+func TestBacklogOfAFailedServerDoesNotGrow(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		reply := s.failWithPending(minBacklog)
+		s.acquire("ended", 0, true)
+		s.release("ended")
+		s.acquire("held", 0, true)
+		s.expect(time.Second, "", "")
+		reply()
+		s.expect(time.Second, "repair", "held")
+	})
+}
+
+// A server that is back can replace one that has failed, before it has replied to its backlog.
+func TestServerWithABacklogCompletesAMajority(t *testing.T) {
+	for _, c := range []struct {
+		pending   int
+		round     int64
+		ttl, want time.Duration
+	}{
+		{minBacklog - 1, 0, time.Minute, 0},
+		{minBacklog, 0, time.Minute, splitTimeout},
+		{minBacklog, 1, time.Minute, splitTimeout},
+		{minBacklog, 0, 48 * time.Millisecond, 4 * time.Millisecond},
+	} {
+		withFixture(t, func(t *testing.T, s *fixture) {
+			defer s.failWithPending(c.pending)()
+			s.quorum.servers[0].health.begin(time.Now())(errBroken)
+			began := time.Now()
+			g, err := s.Acquire(t.Context(), protocol.Request{ID: "a", TTL: c.ttl, Round: c.round})
+			if took := time.Since(began); !g.Granted || took != c.want {
+				t.Errorf("%+v: Acquire returned %+v, %v after %v", c, g, err, took)
+			}
+		})
+	}
 }
 
 // A request that hangs delays neither the release of its ID nor later IDs for long.
