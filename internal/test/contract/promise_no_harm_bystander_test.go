@@ -126,12 +126,16 @@ type bystanderClient struct {
 	// renewalDials means that the Keyed's first renewal must open a connection for pipelines,
 	// whatever the fault. See TestRenewalSparesIdleConnections.
 	renewalDials bool
+
+	// meetingDials means that a call opens such a connection if it meets a renewal, so that the
+	// jitter decides. See TestCallThatMeetsARenewalInASmallPool.
+	meetingDials bool
 }
 
 var bystanderClients = map[string]bystanderClient{
 	"default":      {},
 	"MinIdleConns": {option: func(o *redis.Options) { o.MinIdleConns = 20 }},
-	"small pool": {always: true, option: func(o *redis.Options) {
+	"small pool": {always: true, meetingDials: true, option: func(o *redis.Options) {
 		o.PoolSize = 4
 		o.PoolTimeout = 200 * time.Millisecond
 	}},
@@ -146,6 +150,7 @@ var bystanderClients = map[string]bystanderClient{
 		option:       func(o *redis.Options) { o.PoolSize = 20 },
 		prepare:      (*bystander).fillPool,
 		renewalDials: true,
+		meetingDials: true,
 	},
 	"slow dials": {prepare: func(b *bystander) {
 		b.link.SetDialRoundTrips(redistest.TLSRoundTrips)
@@ -331,9 +336,11 @@ func TestPromiseTheProgramsClientIsNotHarmed(t *testing.T) {
 					redistest.SkipUnlessLong(t)
 				}
 				allowed := fault.allowed
-				if client.renewalDials && allowed.dials == 0 {
-					allowed.dials = 1
-					redistest.FixJitter(t) // a request that meets the renewal may dial too
+				if client.meetingDials && allowed.dials == 0 {
+					redistest.FixJitter(t)
+				}
+				if client.renewalDials {
+					allowed.dials = max(allowed.dials, 1)
 				}
 				var alone, beside experience
 				for _, e := range []*experience{&alone, &beside} {
