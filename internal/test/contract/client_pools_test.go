@@ -138,39 +138,34 @@ func TestRenewalSparesIdleConnections(t *testing.T) {
 // In a pool of four, calls may use one connection. If a renewal has it, a call waits for that
 // reply and not for a dial. Later calls use the connection for pipelines that is opened meanwhile.
 func TestCallThatMeetsARenewalInASmallPool(t *testing.T) {
-	const trip = 2 * time.Millisecond
+	const trip = time.Millisecond
 	for _, c := range []struct {
 		poolSize  int
 		firstWait time.Duration
 		dials     uint32
 	}{{4, trip / 2, 1}, {10, 0, 0}} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			s.Link.SetDelay(trip / 2)
-			client := s.Client(func(o *redis.Options) { o.PoolSize = c.poolSize })
-			openConnections(t, client)
-			requests := notifyOfRequests(client)
-			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
-			k.Lock("held")
-			defer k.Unlock("held")
-			m := mutexOf(client)
-			for _, wait := range []time.Duration{c.firstWait, 0} {
-				<-requests // the renewal
-				time.Sleep(trip / 2)
-				mustMatch(t, returnsAfter(t.Context(), t, wait+trip, m.LockContext), nil)
-				m.Unlock()
-				time.Sleep(time.Second)
-			}
-			if got := client.PoolStats().PipelineStats.TotalConns; got != c.dials {
-				t.Errorf("pool of %d: %d connections for pipelines, want %d", c.poolSize, got, c.dials)
-			}
+		t.Run(fmt.Sprint(c.poolSize), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(trip / 2)
+				client := s.Client(func(o *redis.Options) { o.PoolSize = c.poolSize })
+				takeConnections(t, client, c.poolSize)() // leaves them idle
+				requests := notifyOfRequests(client)
+				k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
+				k.Lock("held")
+				defer k.Unlock("held")
+				m := mutexOf(client)
+				for _, wait := range []time.Duration{c.firstWait, 0} {
+					<-requests // the renewal
+					time.Sleep(trip / 2)
+					mustMatch(t, returnsAfter(t.Context(), t, wait+trip, m.LockContext), nil)
+					m.Unlock()
+					time.Sleep(time.Second)
+				}
+				if got := client.PoolStats().PipelineStats.TotalConns; got != c.dials {
+					t.Errorf("%d connections for pipelines, want %d", got, c.dials)
+				}
+			})
 		})
-	}
-}
-
-// openConnections fills the main pool of client with idle connections.
-func openConnections(t *testing.T, client *redis.Client) {
-	for range client.Options().PoolSize {
-		defer takeConnection(t, client)()
 	}
 }
 

@@ -127,8 +127,8 @@ type bystanderClient struct {
 	// whatever the fault. See TestRenewalSparesIdleConnections.
 	renewalDials bool
 
-	// meetingDials means that a call opens such a connection if it meets a renewal, so that the
-	// jitter decides. See TestCallThatMeetsARenewalInASmallPool.
+	// meetingDials means that a call opens such a connection if it meets a renewal, which depends
+	// on the jitter. See TestCallThatMeetsARenewalInASmallPool.
 	meetingDials bool
 }
 
