@@ -171,10 +171,10 @@ func (s *fixture) failWithPending(n int) (reply func()) {
 	}
 }
 
-// A server with a backlog is sent nothing for locks that the others grant, until it is back.
-func TestBacklogOfAFailedServerDoesNotGrow(t *testing.T) {
+// A server on trial is sent nothing for locks that the others grant, until it is back.
+func TestServerOnTrialIsLeftOut(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
-		reply := s.failWithPending(minBacklog)
+		reply := s.failWithPending(trialRequests)
 		s.acquire("ended", 0, true)
 		s.release("ended")
 		s.acquire("held", 0, true)
@@ -184,17 +184,17 @@ func TestBacklogOfAFailedServerDoesNotGrow(t *testing.T) {
 	})
 }
 
-// A server that is back can replace one that has failed, before it has replied to its backlog.
-func TestServerWithABacklogCompletesAMajority(t *testing.T) {
+// A server that is back can replace one that has failed, before its trial has ended.
+func TestServerOnTrialCompletesAMajority(t *testing.T) {
 	for _, c := range []struct {
 		pending   int
 		round     int64
 		ttl, want time.Duration
 	}{
-		{minBacklog - 1, 0, time.Minute, 0},
-		{minBacklog, 0, time.Minute, splitTimeout},
-		{minBacklog, 1, time.Minute, splitTimeout},
-		{minBacklog, 0, 48 * time.Millisecond, 4 * time.Millisecond},
+		{trialRequests - 1, 0, time.Minute, 0},
+		{trialRequests, 0, time.Minute, splitTimeout},
+		{trialRequests, 1, time.Minute, splitTimeout},
+		{trialRequests, 0, 48 * time.Millisecond, 4 * time.Millisecond},
 	} {
 		withFixture(t, func(t *testing.T, s *fixture) {
 			defer s.failWithPending(c.pending)()
@@ -206,6 +206,32 @@ func TestServerWithABacklogCompletesAMajority(t *testing.T) {
 			}
 		})
 	}
+}
+
+// If the others disagree, their head start ends at once.
+func TestServerOnTrialDecidesASplitVote(t *testing.T) {
+	for round := range int64(2) {
+		withFixture(t, func(t *testing.T, s *fixture) {
+			defer s.failWithPending(trialRequests)()
+			s.occupy(0)
+			s.inject("ballot", delay(time.Millisecond))
+			began := time.Now()
+			g, err := s.Acquire(t.Context(), protocol.Request{ID: "a", TTL: time.Minute, Round: round})
+			if took := time.Since(began); !g.Granted || took != time.Millisecond {
+				t.Errorf("round %d: Acquire returned %+v, %v after %v", round, g, err, took)
+			}
+		})
+	}
+}
+
+// A waiter that the others refuse also joins the queue of a server on trial.
+func TestServerOnTrialQueuesARefusedWaiter(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		defer s.failWithPending(trialRequests)()
+		s.occupy(0, 1, 2)
+		s.acquire("a", 1, false)
+		s.expect(0, "ballot", "other")
+	})
 }
 
 // A request that hangs delays neither the release of its ID nor later IDs for long.

@@ -230,8 +230,12 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	err := x.awaitRepliesLocked(ctx, slow, limit, func() bool {
 		return x.decided() || b.tally.split || b.tally.majorityReplied()
 	})
-	if err != nil {
+	if err != nil || x.decided() {
 		return err
+	}
+	// The outcome may depend on a server on trial, so end the others' head start.
+	for _, p := range x.peers {
+		p.stepLocked()
 	}
 	extra := time.Since(began) + latency(b.tally.pending)
 	if b.Round == 0 { // wait longer: a TryLock call has no queue position to fall back on
