@@ -53,6 +53,7 @@ func TestBurstOfAcquisitions(t *testing.T) {
 							t.Error(err)
 						}
 					})
+					s.WaitIdle() // the calls arrive one by one, so the first request cannot carry them all
 				}
 				group.Wait()
 				if time.Since(began) != 2*roundTrip {
