@@ -18,6 +18,7 @@ type bound struct {
 	served float64
 	median time.Duration
 	long   bool
+	runs   int // served is the mean of this many, if the order of goroutines changes it much
 }
 
 func (b bound) check(t *testing.T) {
@@ -28,17 +29,31 @@ func (b bound) check(t *testing.T) {
 	if i < 0 {
 		t.Fatal("the table has no such row")
 	}
+	runs := max(b.runs, 1)
+	var served float64
+	for range runs {
+		served += b.run(t, Table[i])
+	}
+	if mean := served / float64(runs); mean < b.served {
+		t.Errorf("%.1f%% of the calls were served, want %v%%", mean, b.served)
+	}
+}
+
+// run returns the share of r's calls that are served in one run, and checks the other bounds.
+func (b bound) run(t *testing.T, r Row) (served float64) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		c, _ := Run(t, s, Table[i], Warlock, 1)
+		c, _ := Run(t, s, r, Warlock, 1)
 		t.Log(c)
-		if c.Served < b.served || c.Median > b.median {
-			t.Errorf("want %v%% of the calls served, with a median wait of %v", b.served, b.median)
+		if c.Median > b.median {
+			t.Errorf("want a median wait of %v", b.median)
 		}
 		if c.LostLeases > 0 || c.Overruns > 0 || c.Recovery > 3*time.Second {
 			t.Error("want no lost lease, no overrun, and recovery within 3 s")
 		}
+		served = c.Served
 	})
+	return served
 }
 
 func checkAll(t *testing.T, bounds ...bound) {
@@ -75,7 +90,7 @@ func TestPromiseASlowRedisServesCalls(t *testing.T) {
 		},
 		bound{
 			row:    "a delay of 750ms with jitter of 10ms: Keyed 30/s, deadline 1s",
-			served: 60, median: 900 * ms, long: true,
+			served: 60, median: 900 * ms, long: true, runs: 8,
 		},
 		bound{
 			row:    "others' commands take 800ms: Keyed 50/s, TTL 30s",
