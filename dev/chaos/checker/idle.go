@@ -138,7 +138,7 @@ func checkIdle(h *History) []Violation {
 				limit = h.TTL + h.TTL/2
 			}
 			if h.bootstrapping(g.op.Called) {
-				limit += max(0, g.op.Called.Add(bootstrapWait).Since(g.from))
+				limit += max(0, h.bootstrapEnd(g.op.Called).Since(g.from))
 			}
 			if h.exemptAnywhere(StopsProcess, begin, end) {
 				limit = max(limit, h.TTL+crashSlack)
@@ -167,6 +167,17 @@ func checkIdle(h *History) []Violation {
 // bootstrapWait is how long the first calls on a quorum wait for an unresponsive
 // server, which would otherwise start in quarantine. docs/quorums.md states it.
 const bootstrapWait = 1500 * time.Millisecond
+
+// bootstrapEnd returns when the wait ends for a call on a new quorum. A request times out after
+// the TTL. If that is shorter than the wait and a fault still lasts, the next request waits anew.
+func (h *History) bootstrapEnd(called Instant) Instant {
+	timedOut := called.Add(h.TTL)
+	lasts := func(f *Fault) bool { return f.overlaps(timedOut, timedOut) }
+	if h.TTL < bootstrapWait && slices.ContainsFunc(h.Faults, lasts) {
+		return timedOut.Add(bootstrapWait)
+	}
+	return called.Add(bootstrapWait)
+}
 
 // bootstrapping reports whether this is a quorum that has granted nothing before at.
 func (h *History) bootstrapping(at Instant) bool {

@@ -148,16 +148,19 @@ func TestRefusedRepairsExemptNothing(t *testing.T) {
 
 // Only a call that began before the first grant may wait for all servers, and only at its start.
 func TestIdleLockOfANewQuorum(t *testing.T) {
-	for name, c := range map[string]struct{ called, freed, latestGrant int }{
-		"a call that lost the race for the first grant": {5, 50, 2005},
-		"one that began after the first grant":          {11, 50, 550},
-		"one that has waited behind a long hold":        {5, 1600, 2100},
+	for name, c := range map[string]struct{ called, freed, thawed, latestGrant int }{
+		"a call that lost the race for the first grant": {5, 50, 0, 2005},
+		"one that began after the first grant":          {11, 50, 0, 550},
+		"one that has waited behind a long hold":        {5, 1600, 0, 2100},
+		"one whose first request got its replies":       {5, 50, 1004, 2005},
+		"one whose first request timed out":             {5, 50, 1005, 3005},
 	} {
 		for late := range 2 {
 			h := newBuilder()
 			h.LinkDelay = time.Millisecond
 			h.holds(0, 0, 10, c.freed, 10)
-			h.holds(1, c.called, c.latestGrant+late, 3000, 20)
+			h.holds(1, c.called, c.latestGrant+late, 3500, 20)
+			h.Faults = []*Fault{{Name: "freeze", Start: at(0), End: at(c.thawed)}}
 			h.votes()
 			if found := checkIdle(h.History); len(found) != late {
 				t.Errorf("%s, %d ms late: found %v", name, late, found)

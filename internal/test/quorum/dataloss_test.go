@@ -106,6 +106,21 @@ func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	}
 }
 
+// With a TTL below that wait, the first request times out, and only the second waits for all of it.
+func TestNewQuorumWithAShortTTLWaitsLonger(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.intercept(2, func(redis.Cmder) bool {
+			time.Sleep(10 * time.Second)
+			return true
+		})
+		m := warlock.NewQuorumMutex(p.clients, key, time.Second)
+		takes(t, time.Second+1500*ms, "Lock", m.LockContext)
+		locktest.Unlock(t, m)
+		time.Sleep(time.Minute)
+	})
+}
+
 // Only server 2 knows that the quorum is not new, and it replies just before the end
 // of the wait that TestNewQuorumWaitsForAFrozenServer measures.
 func TestLateServerRevealsDataLoss(t *testing.T) {
