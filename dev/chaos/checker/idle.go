@@ -138,7 +138,7 @@ func checkIdle(h *History) []Violation {
 				limit = h.TTL + h.TTL/2
 			}
 			if h.bootstrapping(g.op.Called) {
-				limit += max(0, h.bootstrapEnd(g.op.Called).Since(g.from))
+				limit += max(0, h.bootstrapEnd(g.op).Since(g.from))
 			}
 			if h.exemptAnywhere(StopsProcess, begin, end) {
 				limit = max(limit, h.TTL+crashSlack)
@@ -168,15 +168,18 @@ func checkIdle(h *History) []Violation {
 // server, which would otherwise start in quarantine. docs/quorums.md states it.
 const bootstrapWait = 1500 * time.Millisecond
 
-// bootstrapEnd returns when the wait ends for a call on a new quorum. A request times out after
-// the TTL. If that is shorter than the wait and a fault still lasts, the next request waits anew.
-func (h *History) bootstrapEnd(called Instant) Instant {
-	timedOut := called.Add(h.TTL)
-	lasts := func(f *Fault) bool { return f.overlaps(timedOut, timedOut) }
-	if h.TTL < bootstrapWait && slices.ContainsFunc(h.Faults, lasts) {
+// bootstrapEnd returns when the wait ends for o, a call on a new quorum. A request times out after
+// the TTL. If that is shorter than the wait and a server is still silent, the next one waits anew.
+func (h *History) bootstrapEnd(o *Op) Instant {
+	timedOut := o.Called.Add(h.TTL)
+	silences := func(f *Fault) bool {
+		return f.Effects&(HitsMinority|DelaysMessages) != 0 && f.hits(o.Slot) &&
+			f.overlaps(timedOut, timedOut)
+	}
+	if h.TTL < bootstrapWait && slices.ContainsFunc(h.Faults, silences) {
 		return timedOut.Add(bootstrapWait)
 	}
-	return called.Add(bootstrapWait)
+	return o.Called.Add(bootstrapWait)
 }
 
 // bootstrapping reports whether this is a quorum that has granted nothing before at.

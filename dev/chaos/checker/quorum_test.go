@@ -148,19 +148,16 @@ func TestRefusedRepairsExemptNothing(t *testing.T) {
 
 // Only a call that began before the first grant may wait for all servers, and only at its start.
 func TestIdleLockOfANewQuorum(t *testing.T) {
-	for name, c := range map[string]struct{ called, freed, thawed, latestGrant int }{
-		"a call that lost the race for the first grant": {5, 50, 0, 2005},
-		"one that began after the first grant":          {11, 50, 0, 550},
-		"one that has waited behind a long hold":        {5, 1600, 0, 2100},
-		"one whose first request got its replies":       {5, 50, 1004, 2005},
-		"one whose first request timed out":             {5, 50, 1005, 3005},
+	for name, c := range map[string]struct{ called, freed, latestGrant int }{
+		"a call that lost the race for the first grant": {5, 50, 2005},
+		"one that began after the first grant":          {11, 50, 550},
+		"one that has waited behind a long hold":        {5, 1600, 2100},
 	} {
 		for late := range 2 {
 			h := newBuilder()
 			h.LinkDelay = time.Millisecond
 			h.holds(0, 0, 10, c.freed, 10)
-			h.holds(1, c.called, c.latestGrant+late, 3500, 20)
-			h.Faults = []*Fault{{Name: "freeze", Start: at(0), End: at(c.thawed)}}
+			h.holds(1, c.called, c.latestGrant+late, 3000, 20)
 			h.votes()
 			if found := checkIdle(h.History); len(found) != late {
 				t.Errorf("%s, %d ms late: found %v", name, late, found)
@@ -453,6 +450,28 @@ func TestMissedLastRenewal(t *testing.T) {
 		loss := LostVote{At: at(350), Others: map[int]Instant{0: at(430)}}
 		if got := h.missedLastRenewal(&Op{Lost: at(500)}, loss, 0); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// The wait begins again only if a silent server has made the first request time out.
+func TestBootstrapEnd(t *testing.T) {
+	for name, c := range map[string]struct {
+		ttl   time.Duration
+		fault Fault
+		want  int
+	}{
+		"a timeout":       {time.Second, Fault{End: at(1000), Effects: HitsMinority}, 2500},
+		"an earlier thaw": {time.Second, Fault{End: at(999), Effects: HitsMinority}, 1500},
+		"a longer TTL":    {bootstrapWait, Fault{End: at(9000), Effects: HitsMinority}, 1500},
+		"another fault":   {time.Second, Fault{End: at(9000), Effects: LosesMessages}, 1500},
+		"another process": {
+			time.Second, Fault{End: at(9000), Effects: HitsMinority, Slots: []int{1}}, 1500,
+		},
+	} {
+		h := &History{TTL: c.ttl, Faults: []*Fault{&c.fault}}
+		if got := h.bootstrapEnd(&Op{Called: at(0)}); got != at(c.want) {
+			t.Errorf("%s: the wait ends at %v, want %v", name, got, at(c.want))
 		}
 	}
 }

@@ -30,7 +30,7 @@ func distantSemaphore(
 	return warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL, opts...), link
 }
 
-// A burst of calls of any size gets free permits within two round trips.
+// Any number of calls that follow each other at one instant get free permits in two round trips.
 func TestBurstOfAcquisitions(t *testing.T) {
 	for name, acquire := range map[string]func(*warlock.Semaphore, context.Context) error{
 		"Acquire": (*warlock.Semaphore).Acquire,
@@ -53,7 +53,7 @@ func TestBurstOfAcquisitions(t *testing.T) {
 							t.Error(err)
 						}
 					})
-					s.WaitIdle() // the calls arrive one by one, so the first request cannot carry them all
+					s.WaitIdle() // or the scheduler would decide how they are batched
 				}
 				group.Wait()
 				if time.Since(began) != 2*roundTrip {
