@@ -61,15 +61,15 @@ func TestStalledServerIsSkippedUntilItReplies(t *testing.T) {
 }
 
 // Requests to a server that is skipped fail at once, so there is no reason to put them off.
-func TestIsOnTrial(t *testing.T) {
+func TestIsOnProbation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &health{}
 		check := func(state string, want bool) {
-			if got := h.isOnTrial(time.Now()); got != want {
-				t.Errorf("%s: isOnTrial is %v, want %v", state, got, want)
+			if got := h.isOnProbation(time.Now()); got != want {
+				t.Errorf("%s: isOnProbation is %v, want %v", state, got, want)
 			}
 		}
-		for range trialRequests {
+		for range probationRequests {
 			h.begin(time.Now().Add(time.Second))
 		}
 		check("healthy", false)

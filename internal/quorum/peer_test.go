@@ -171,10 +171,10 @@ func (s *fixture) failWithPending(n int) (reply func()) {
 	}
 }
 
-// A server on trial is sent nothing for locks that the others grant, until it is back.
-func TestServerOnTrialIsLeftOut(t *testing.T) {
+// A server on probation is sent nothing for locks that the others grant, until it is back.
+func TestServerOnProbationIsLeftOut(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
-		reply := s.failWithPending(trialRequests)
+		reply := s.failWithPending(probationRequests)
 		s.acquire("ended", 0, true)
 		s.release("ended")
 		s.acquire("held", 0, true)
@@ -184,17 +184,17 @@ func TestServerOnTrialIsLeftOut(t *testing.T) {
 	})
 }
 
-// A server that is back can replace one that has failed, before its trial has ended.
-func TestServerOnTrialCompletesAMajority(t *testing.T) {
+// A server that is back can replace one that has failed, before its probation has ended.
+func TestServerOnProbationCompletesAMajority(t *testing.T) {
 	for _, c := range []struct {
 		pending   int
 		round     int64
 		ttl, want time.Duration
 	}{
-		{trialRequests - 1, 0, time.Minute, 0},
-		{trialRequests, 0, time.Minute, splitTimeout},
-		{trialRequests, 1, time.Minute, splitTimeout},
-		{trialRequests, 0, 48 * time.Millisecond, 4 * time.Millisecond},
+		{probationRequests - 1, 0, time.Minute, 0},
+		{probationRequests, 0, time.Minute, splitTimeout},
+		{probationRequests, 1, time.Minute, splitTimeout},
+		{probationRequests, 0, 48 * time.Millisecond, 4 * time.Millisecond},
 	} {
 		withFixture(t, func(t *testing.T, s *fixture) {
 			defer s.failWithPending(c.pending)()
@@ -209,10 +209,10 @@ func TestServerOnTrialCompletesAMajority(t *testing.T) {
 }
 
 // If the others disagree, their head start ends at once.
-func TestServerOnTrialDecidesASplitVote(t *testing.T) {
+func TestServerOnProbationDecidesASplitVote(t *testing.T) {
 	for round := range int64(2) {
 		withFixture(t, func(t *testing.T, s *fixture) {
-			defer s.failWithPending(trialRequests)()
+			defer s.failWithPending(probationRequests)()
 			s.occupy(0)
 			s.inject("ballot", delay(time.Millisecond))
 			began := time.Now()
@@ -224,10 +224,10 @@ func TestServerOnTrialDecidesASplitVote(t *testing.T) {
 	}
 }
 
-// A waiter that the others refuse also joins the queue of a server on trial.
-func TestServerOnTrialQueuesARefusedWaiter(t *testing.T) {
+// A waiter that the others refuse also joins the queue of a server on probation.
+func TestServerOnProbationQueuesARefusedWaiter(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
-		defer s.failWithPending(trialRequests)()
+		defer s.failWithPending(probationRequests)()
 		s.occupy(0, 1, 2)
 		s.acquire("a", 1, false)
 		s.expect(0, "ballot", "other")

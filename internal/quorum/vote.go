@@ -233,7 +233,7 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	if err != nil || x.decided() {
 		return err
 	}
-	// The outcome may depend on a server on trial, so end the others' head start.
+	// The outcome may depend on a server on probation, so end the others' head start.
 	for _, p := range x.peers {
 		p.stepLocked()
 	}
