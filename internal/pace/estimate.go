@@ -89,10 +89,11 @@ func (e *estimate) isJump(sample period) bool {
 }
 
 // wasPause reports whether others has only just jumped, and sample shows that this is over. A slow
-// neighbor's commands vary, so a sample that is merely quicker than the last shows nothing.
+// neighbor's commands vary, so a sample that is merely quicker than the last shows nothing. But it
+// need not be prompt either, because a long pause leaves a backlog.
 func (e *estimate) wasPause(sample period) bool {
-	return e.others >= e.base+minJump && sample.latency() <= e.base+minJump/2 &&
-		e.periods[3].latency() <= e.slowAfter()
+	isOver := sample.latency() <= max(e.base+minJump/2, e.others/4)
+	return e.others >= e.base+minJump && isOver && e.periods[3].latency() <= e.slowAfter()
 }
 
 // periodIsOver reports whether the next reply starts a period. That is so once the period has as
