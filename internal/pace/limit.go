@@ -8,6 +8,9 @@ import "time"
 //  1. Few requests are in flight.
 //  2. It fits: the delay that our requests cause stays within what its caller can spare.
 //  3. It probes: the latency is steady, so it may not depend on our requests at all.
+//
+// An estimate from before a stall says nothing about the requests that have piled up in it. So a
+// fixed limit applies instead, until a reply has been timed.
 
 const (
 	// If callers have plenty of time, our requests may add maxOwnDelay to the latency. With more, the
@@ -50,6 +53,8 @@ func (p *Pace) Admits(kind Kind, timeLeft time.Duration, taken int) bool {
 		return n < stalledRequests || n == p.stalledWith
 	case kind == Background:
 		return time.Duration(n)*e.recent().cost() <= e.slowAfter()
+	case p.outdated:
+		return n < outdatedRequests && p.RepliesWithin(timeLeft)
 	default:
 		hasRoom := n < fewRequests || e.fits(kind, timeLeft, n) || e.probes(n)
 		return hasRoom && p.RepliesWithin(timeLeft)

@@ -65,6 +65,10 @@ const (
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.
 	stalledRequests = 4
 
+	// outdatedRequests may be in flight while the estimate is outdated. A server that is nearly
+	// overloaded can take that many from several clients, and a burst loses only one round trip.
+	outdatedRequests = 32
+
 	// Until there is a limit, the load is at least the number of queued requests, up to this many.
 	// Otherwise a client with few open connections would start with a low limit. They have not delayed
 	// the reply, so they are added only after it has been used to measure others.
@@ -82,6 +86,10 @@ type Pace struct {
 	state    state
 	estimate estimate
 	answered time.Time // when the request with the latest reply was sent
+
+	// outdated is set from transition 5 until a reply is timed. After a failover that takes a while,
+	// because the first requests are rejected or must dial.
+	outdated bool
 
 	// These are valid during a stall.
 	stalledAt   time.Time // when it was noticed
@@ -135,6 +143,7 @@ func (p *Pace) OnReply(now time.Time, r Reply) {
 		*p = Pace{InFlight: p.InFlight, estimate: firstEstimate(sample)}
 	}
 	p.answered = r.Sent
+	p.outdated = false
 	e.add(now, sample, p.InFlight)
 	if p.state == free {
 		e.periods[0].load += r.Requests * max(0, min(r.Queued, maxWaitingLoad)-r.Load)
@@ -187,8 +196,10 @@ func (p *Pace) OnOverdue(now, sent time.Time) {
 // queued others are waiting. If the stall was very short, it was the process that had paused.
 func (p *Pace) Resume(now time.Time, queued int) {
 	switch piledUp := queued > stalledRequests && now.Sub(p.stalledAt) > Slack; {
-	case p.state == stalledBehind, p.state == stalled && piledUp:
+	case p.state == stalledBehind:
 		p.state = behind
+	case p.state == stalled && piledUp:
+		p.state, p.outdated = behind, true
 	case p.state == stalled:
 		p.state = free
 	}

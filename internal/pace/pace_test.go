@@ -114,6 +114,23 @@ func TestFewRequestsGoDuringAStall(t *testing.T) {
 	}
 }
 
+// The estimate from before the stall would allow 900 requests.
+func TestFixedLimitUntilAReplyIsTimed(t *testing.T) {
+	c := newClient()
+	c.stall()
+	resume(1000)(c)
+	c.OnUntimedReply(c.now)
+	c.stall() // as while new connections are slow
+	resume(1000)(c)
+	if got := c.limit(time.Hour); got != outdatedRequests {
+		t.Errorf("the limit is %d, want %d", got, outdatedRequests)
+	}
+	c.replies(1, outdatedRequests, ms)
+	if got := c.limit(time.Hour); got <= outdatedRequests {
+		t.Errorf("after a prompt reply, the limit is still %d", got)
+	}
+}
+
 // The client has one open connection when the server becomes slow, so its other calls wait.
 func TestFirstLimitCountsTheQueue(t *testing.T) {
 	const queued = 100
@@ -138,6 +155,16 @@ func TestPauseIsForgotten(t *testing.T) {
 		if got := c.RoundTrip(c.now); got != want {
 			t.Errorf("after %d slow rounds, the round trip is %v, want %v", slowRounds, got, want)
 		}
+	}
+}
+
+// The first replies after a long pause wait behind its backlog.
+func TestLongPauseIsForgottenDespiteItsBacklog(t *testing.T) {
+	c := newClient()
+	c.replies(1, 1, 2*time.Second)
+	c.replies(1, 50, 500*ms)
+	if got := c.RoundTrip(c.now); got != ms {
+		t.Errorf("the round trip is %v, want 1ms", got)
 	}
 }
 

@@ -103,13 +103,14 @@ func proxyWithoutServer() Condition {
 
 // plannedFailover pauses writes, as FAILOVER does, and then rejects them on the open connections.
 func plannedFailover() Condition {
-	return Condition{name: "writes pause for a failover", duration: 2 * second, last: func(w *world) {
+	const pause = 2 * second
+	return Condition{name: "writes pause for a failover", duration: pause, last: func(w *world) {
 		resumed := make(chan struct{})
 		w.link.InjectFaults(func(int) redistest.Fault {
 			<-resumed
 			return redistest.NoFault
 		})
-		<-w.ended
+		time.Sleep(pause)
 		w.link.Demote()
 		close(resumed)
 	}}

@@ -159,6 +159,8 @@ func overloadRows() (rows []Row) {
 	patient := func(l *Load) { l.Deadline = 5 * second }
 	add(overloadWith("after a pause", pauses(2*second, time.Minute)), StayBusy, func(*Load) {})
 	add(overloadWith("after a short pause", pauses(700*ms, time.Minute)), StayBusy, patient)
+	add(overloadWith("after a pause", pauses(2*second, time.Minute)), StayBusy, patient)
+	add(overloadWith("after a failover", plannedFailover()), StayBusy, func(*Load) {})
 	add(overloadWith("with pauses", pauses(500*ms, 3*second)), StayBusy, patient)
 	add(overloadWith("beside a neighbor", neighbor(100*ms)), Recover, patient)
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
