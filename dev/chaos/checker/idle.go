@@ -170,13 +170,14 @@ const bootstrapWait = 1500 * time.Millisecond
 
 // bootstrapEnd returns when the wait ends for o, a call on a new quorum. A request times out after
 // the TTL. If that is shorter than the wait and a server is still silent, the next one waits anew.
+// A history does not say which faults silence a server, so any that hits a minority counts.
 func (h *History) bootstrapEnd(o *Op) Instant {
 	timedOut := o.Called.Add(h.TTL)
-	silences := func(f *Fault) bool {
+	maySilence := func(f *Fault) bool {
 		return f.Effects&(HitsMinority|DelaysMessages) != 0 && f.hits(o.Slot) &&
 			f.overlaps(timedOut, timedOut)
 	}
-	if h.TTL < bootstrapWait && slices.ContainsFunc(h.Faults, silences) {
+	if h.TTL < bootstrapWait && slices.ContainsFunc(h.Faults, maySilence) {
 		return timedOut.Add(bootstrapWait)
 	}
 	return o.Called.Add(bootstrapWait)
