@@ -9,8 +9,7 @@ import "time"
 //  2. It fits: the delay that our requests cause stays within what its caller can spare.
 //  3. It probes: the latency is steady, so it may not depend on our requests at all.
 //
-// An estimate from before a stall says nothing about the requests that have piled up in it. So a
-// fixed limit applies instead, until a reply has been timed.
+// After a failover, a fixed limit takes the place of these until a reply has been timed.
 
 const (
 	// If callers have plenty of time, our requests may add maxOwnDelay to the latency. With more, the

@@ -65,8 +65,8 @@ const (
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.
 	stalledRequests = 4
 
-	// outdatedRequests may be in flight while the estimate is outdated. A server that is nearly
-	// overloaded can take that many from several clients, and a burst loses only one round trip.
+	// outdatedRequests may be in flight while the estimate is outdated. With more, a few clients
+	// overload a busy server. With fewer, a distant client's burst takes too many round trips.
 	outdatedRequests = 32
 
 	// Until there is a limit, the load is at least the number of queued requests, up to this many.
@@ -85,11 +85,8 @@ type Pace struct {
 
 	state    state
 	estimate estimate
-	answered time.Time // when the request with the latest reply was sent
-
-	// outdated is set from transition 5 until a reply is timed. After a failover that takes a while,
-	// because the first requests are rejected or must dial.
-	outdated bool
+	answered time.Time // no request that was sent before this starts a stall
+	outdated bool      // the estimate is of a former master; see OnReadOnly
 
 	// These are valid during a stall.
 	stalledAt   time.Time // when it was noticed
@@ -196,11 +193,18 @@ func (p *Pace) OnOverdue(now, sent time.Time) {
 // queued others are waiting. If the stall was very short, it was the process that had paused.
 func (p *Pace) Resume(now time.Time, queued int) {
 	switch piledUp := queued > stalledRequests && now.Sub(p.stalledAt) > Slack; {
-	case p.state == stalledBehind:
+	case p.state == stalledBehind, p.state == stalled && piledUp:
 		p.state = behind
-	case p.state == stalled && piledUp:
-		p.state, p.outdated = behind, true
 	case p.state == stalled:
 		p.state = free
 	}
+}
+
+// OnReadOnly is Resume for a request that a replica has rejected. If that ends a stall, the stall
+// was a failover. The new master's first replies include a dial, and cannot be timed. Older
+// requests may be dialing too, which is no new stall.
+func (p *Pace) OnReadOnly(now time.Time, queued int) {
+	p.outdated = p.outdated || p.state == stalled
+	p.answered = now
+	p.Resume(now, queued)
 }

@@ -114,20 +114,48 @@ func TestFewRequestsGoDuringAStall(t *testing.T) {
 	}
 }
 
-// The estimate from before the stall would allow 900 requests.
-func TestFixedLimitUntilAReplyIsTimed(t *testing.T) {
+// failOver has a stall end with a rejection, after requests have piled up.
+func (c *client) failOver() {
+	c.stall()
+	c.now = c.now.Add(time.Second)
+	c.OnReadOnly(c.now, 1000)
+}
+
+func TestLimitAfterAFailover(t *testing.T) {
+	c := newClient()
+	expect := func(when string, timeLeft time.Duration, want int) {
+		if got := c.limit(timeLeft); got != want {
+			t.Errorf("%s, with %v left, the limit is %d, want %d", when, timeLeft, got, want)
+		}
+	}
+	c.failOver()
+	expect("at first", time.Hour, 32)
+	expect("at first", ms, 0)
+	c.OnUntimedReply(c.now)
+	c.stall()
+	resume(1000)(c)
+	expect("after a dial and another stall", time.Hour, 32)
+	c.replies(2, 32, 320*ms)
+	expect("after timed replies", time.Hour, 91)
+}
+
+// The server is probably the same, so its estimate still counts.
+func TestLimitAfterALostConnection(t *testing.T) {
 	c := newClient()
 	c.stall()
 	resume(1000)(c)
-	c.OnUntimedReply(c.now)
-	c.stall() // as while new connections are slow
-	resume(1000)(c)
-	if got := c.limit(time.Hour); got != outdatedRequests {
-		t.Errorf("the limit is %d, want %d", got, outdatedRequests)
+	if got, want := c.limit(time.Hour), 3601; got != want {
+		t.Errorf("the limit is %d, want %d", got, want)
 	}
-	c.replies(1, outdatedRequests, ms)
-	if got := c.limit(time.Hour); got <= outdatedRequests {
-		t.Errorf("after a prompt reply, the limit is still %d", got)
+}
+
+func TestRequestFromBeforeAFailoverIsNoStall(t *testing.T) {
+	c := newClient()
+	sent := c.now
+	c.failOver()
+	c.OnOverdue(c.now, sent)
+	if c.IsStalled() {
+		t.Error("the server counts as stalled")
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -243,6 +244,70 @@ func TestPaceAfterAPauseInAnOverload(t *testing.T) {
 				t.Errorf("%d calls were served, of a capacity of %d", served, seconds*capacity)
 			}
 		})
+	}
+}
+
+// The old master pauses, and then rejects what it has. The new one has yet to reply.
+func TestPaceAfterAFailover(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var inFlight atomic.Int64
+		client := s.Client()
+		client.AddHook(countEchoes(&inFlight))
+		sender := send.NewPipeline(client)
+		s.Link.SetDelay(ms)
+		for range 3 {
+			sendBatch(t, sender, 2, time.Second)
+		}
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		resumeOld := holdScripts(s.Link)
+		for _, n := range []int{1, 200} { // the first makes the stall known
+			for range n {
+				calls.Go(func() { sendWithin(t.Context(), t, sender, time.Minute) })
+			}
+			time.Sleep(time.Second)
+		}
+		s.Link.Demote()
+		defer holdScripts(s.Link)()
+		resumeOld()
+		time.Sleep(200 * ms)
+		if got, want := inFlight.Load(), int64(32); got != want {
+			t.Errorf("%d requests are in flight, want %d", got, want)
+		}
+	})
+}
+
+// holdScripts delays the scripts that arrive from now on, until resume is called.
+func holdScripts(link *redistest.Link) (resume func()) {
+	resumed := make(chan struct{})
+	link.InjectFaults(func(int) redistest.Fault {
+		<-resumed
+		return redistest.NoFault
+	})
+	return func() { close(resumed) }
+}
+
+// countEchoes returns a hook that counts the commands of [send.Echo] that are in flight.
+func countEchoes(inFlight *atomic.Int64) redistest.Hook {
+	count := func(cmds ...redis.Cmder) (end func()) {
+		var n int64
+		for _, cmd := range cmds {
+			if slices.Contains(cmd.Args(), send.Echo("").Script) {
+				n++
+			}
+		}
+		inFlight.Add(n)
+		return func() { inFlight.Add(-n) }
+	}
+	return redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			defer count(cmd)()
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			defer count(cmds...)()
+			return next(ctx, cmds)
+		},
 	}
 }
 
