@@ -9,7 +9,7 @@ import "time"
 //  2. It fits: the delay that our requests cause stays within what its caller can spare.
 //  3. It probes: the latency is steady, so it may not depend on our requests at all.
 //
-// After a failover, a fixed limit takes the place of these until a reply has been timed.
+// While the estimate is outdated, a fixed limit takes the place of these: see [Pace.OnReadOnly].
 
 const (
 	// If callers have plenty of time, our requests may add maxOwnDelay to the latency. With more, the

@@ -201,8 +201,9 @@ func (p *Pace) Resume(now time.Time, queued int) {
 }
 
 // OnReadOnly is Resume for a request that a replica has rejected. If that ends a stall, the stall
-// was a failover. The new master's first replies include a dial, and cannot be timed. Older
-// requests may be dialing too, which is no new stall.
+// was a failover, and the estimate is outdated until a reply that needed no dial has been timed. A
+// client that was behind keeps its limit, which was measured under load. Older requests may be
+// dialing too, which is no new stall.
 func (p *Pace) OnReadOnly(now time.Time, queued int) {
 	p.outdated = p.outdated || p.state == stalled
 	p.answered = now

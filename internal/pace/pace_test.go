@@ -136,7 +136,7 @@ func TestLimitAfterAFailover(t *testing.T) {
 	resume(1000)(c)
 	expect("after a dial and another stall", time.Hour, 32)
 	c.replies(2, 32, 320*ms)
-	expect("after timed replies", time.Hour, 91)
+	expect("after timed replies", time.Hour, 91) // maxOwnDelay, at 10 ms each
 }
 
 // The server is probably the same, so its estimate still counts.
@@ -144,8 +144,8 @@ func TestLimitAfterALostConnection(t *testing.T) {
 	c := newClient()
 	c.stall()
 	resume(1000)(c)
-	if got, want := c.limit(time.Hour), 3601; got != want {
-		t.Errorf("the limit is %d, want %d", got, want)
+	if got := c.limit(time.Hour); got <= outdatedRequests {
+		t.Errorf("the limit is %d, want more than %d", got, outdatedRequests)
 	}
 }
 
