@@ -21,6 +21,10 @@ type estimate struct {
 
 	steady    time.Duration // the latency of a recent period
 	steadyFor int           // how many later periods had about that latency, up to probePeriods
+
+	// These are of the last new master's first timed reply. See settleTime.
+	firstReply   time.Time
+	firstLatency time.Duration
 }
 
 // A period has sums over the requests that were answered during it.
@@ -61,6 +65,9 @@ func slowBeyond(roundTrip time.Duration) time.Duration { return roundTrip*5/4 + 
 
 func (e *estimate) slowAfter() time.Duration { return slowBeyond(e.base) }
 
+// isSettling reports whether the current period began within settleTime of a failover.
+func (e *estimate) isSettling() bool { return e.periodStart.Before(e.firstReply.Add(settleTime)) }
+
 // add adds the sample of one reply.
 func (e *estimate) add(now time.Time, sample period, inFlight int) {
 	e.base = min(e.base, sample.latency())
@@ -80,7 +87,7 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 // isJump reports whether sample took very long under a load that has just had prompt replies. A
 // busy or distant client never has few requests in flight, so it learns others only this way.
 func (e *estimate) isJump(sample period) bool {
-	if sample.latency() < e.base+minJump {
+	if sample.latency() < e.base+minJump || e.isSettling() {
 		return false
 	}
 	before := e.periods[2].plus(e.periods[3])

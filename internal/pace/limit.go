@@ -16,6 +16,10 @@ const (
 	// program's own commands would pile up in its pool.
 	maxOwnDelay = 900 * time.Millisecond
 
+	// A failover empties that pool. A command that must dial takes about three round trips, and if it
+	// times out, the next must dial again. So less is allowed while a new master settles.
+	settlingDelay = maxOwnDelay / 3
+
 	// Beyond this delay, the limit follows the highest cost.
 	waryDelay = maxOwnDelay / 2
 
@@ -86,7 +90,7 @@ func (e *estimate) probes(n int) bool {
 
 // allowedDelay returns how much our requests may add to the latency of one with timeLeft.
 func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
-	allowed := max(Slack, min((timeLeft-e.others)/2, maxOwnDelay+e.extraDelay()))
+	allowed := max(Slack, min((timeLeft-e.others)/2, e.delayCap()+e.extraDelay()))
 
 	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
 	// rises however tight the deadline.
@@ -94,6 +98,15 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 		return max(allowed, e.others*3/4)
 	}
 	return allowed
+}
+
+// delayCap returns maxOwnDelay, or less while a new master settles. That may be slow or far away,
+// which sending less would not cure, so it may always take twice as long as it did at first.
+func (e *estimate) delayCap() time.Duration {
+	if !e.isSettling() {
+		return maxOwnDelay
+	}
+	return min(max(settlingDelay, 2*e.firstLatency), maxOwnDelay)
 }
 
 // extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes

@@ -69,6 +69,10 @@ const (
 	// overload a busy server. With fewer, a distant client's burst takes too many round trips.
 	outdatedRequests = 32
 
+	// A new master then settles for this long. The calls that have piled up are sent meanwhile, so
+	// a later reply is no jump, and they may add less delay than usual.
+	settleTime = 2 * time.Second
+
 	// Until there is a limit, the load is at least the number of queued requests, up to this many.
 	// Otherwise a client with few open connections would start with a low limit. They have not delayed
 	// the reply, so they are added only after it has been used to measure others.
@@ -101,6 +105,9 @@ func (p *Pace) IsBehind() bool { return p.state == behind || p.state == stalledB
 
 // IsStalled reports whether replies have stopped.
 func (p *Pace) IsStalled() bool { return p.state == stalled || p.state == stalledBehind }
+
+// IsOutdated reports whether no reply has been timed since a failover. See [Pace.OnReadOnly].
+func (p *Pace) IsOutdated() bool { return p.outdated }
 
 // Base returns the least latency so far, or 0 if there has been no reply.
 func (p *Pace) Base() time.Duration { return p.estimate.base }
@@ -140,8 +147,11 @@ func (p *Pace) OnReply(now time.Time, r Reply) {
 		*p = Pace{InFlight: p.InFlight, estimate: firstEstimate(sample)}
 	}
 	p.answered = r.Sent
-	p.outdated = false
 	e.add(now, sample, p.InFlight)
+	if p.outdated {
+		p.outdated = false
+		e.firstReply, e.firstLatency = now, sample.latency()
+	}
 	if p.state == free {
 		e.periods[0].load += r.Requests * max(0, min(r.Queued, maxWaitingLoad)-r.Load)
 	}

@@ -136,7 +136,37 @@ func TestLimitAfterAFailover(t *testing.T) {
 	resume(1000)(c)
 	expect("after a dial and another stall", time.Hour, 32)
 	c.replies(2, 32, 320*ms)
-	expect("after timed replies", time.Hour, 91) // maxOwnDelay, at 10 ms each
+	expect("after timed replies", time.Hour, 65) // twice the first latency, at 10 ms each
+	c.replies(6, 32, 320*ms)
+	expect("after settleTime", time.Hour, 91) // maxOwnDelay
+}
+
+// The first reply shows that the new master is near, so a later one has waited for our requests.
+func TestLimitWhileANearMasterSettles(t *testing.T) {
+	c := newClient()
+	c.failOver()
+	c.replies(3, 32, 32*ms)
+	c.replies(1, 300, 600*ms)
+	c.replies(1, 50, 500*ms)
+	if c.estimate.others != ms {
+		t.Errorf("others has jumped to %v", c.estimate.others)
+	}
+	if got, want := c.limit(time.Hour), 31; got != want { // settlingDelay, at 10 ms each
+		t.Errorf("the limit is %d, want %d", got, want)
+	}
+}
+
+// Its limit was measured under load, and may be well above or below outdatedRequests.
+func TestClientThatWasBehindKeepsItsLimitInAFailover(t *testing.T) {
+	for _, requests := range []int{5, 100} {
+		c := newClient()
+		c.replies(2, requests, 500*ms)
+		want := c.limit(time.Hour)
+		c.failOver()
+		if got := c.limit(time.Hour); got != want {
+			t.Errorf("after a load of %d, the limit is %d, want %d", requests, got, want)
+		}
+	}
 }
 
 // The server is probably the same, so its estimate still counts.

@@ -15,6 +15,10 @@ import (
 const (
 	trialInterval = 100 * time.Millisecond
 
+	// After writes have paused for a failover, a proxy or DNS gets this long to follow it. Until then
+	// a rejected trial fails no request.
+	followTime = 500 * time.Millisecond
+
 	// A rejection is fresh for this long. That is also how long a trial may take, if Redis is near.
 	freshFor = 2 * trialInterval
 
@@ -100,7 +104,8 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 
 // wasTrialLocked reports whether the server had had time to recover when f was sent.
 func (f *flight) wasTrialLocked() bool {
-	return f.sent.Sub(f.queue.node.readOnly.first) >= trialInterval
+	since := f.sent.Sub(f.queue.node.readOnly.first)
+	return since >= followTime || since >= trialInterval && !f.queue.pace.IsOutdated()
 }
 
 // blamesServerLocked reports whether enough new connections have been rejected, now that f has. Its

@@ -32,6 +32,7 @@ func incidentRows() []Row {
 		forLoads(expiredPassword(), tightBurst, smallBurst),
 		forLoads(balancedOverReplica(), tries, small, patientBurst, nearBurst),
 		forLoads(plannedFailover(), smallBurst),
+		forLoads(lateFailover(), Load{Way: Try, Deadline: 5 * second}),
 		forLoads(expiringConnections(), smallBurst),
 		forLoads(shapedTraffic(), busy),
 		[]Row{
@@ -105,15 +106,30 @@ func proxyWithoutServer() Condition {
 func plannedFailover() Condition {
 	const pause = 2 * second
 	return Condition{name: "writes pause for a failover", duration: pause, last: func(w *world) {
-		resumed := make(chan struct{})
-		w.link.InjectFaults(func(int) redistest.Fault {
-			<-resumed
-			return redistest.NoFault
-		})
-		time.Sleep(pause)
-		w.link.Demote()
-		close(resumed)
+		w.pauseWrites(pause, w.link.Demote)
 	}}
+}
+
+// lateFailover is a planned one, after which the address still leads to the former master at first.
+func lateFailover() Condition {
+	const name = "the address follows a failover late"
+	return Condition{name: name, duration: 2 * second, last: func(w *world) {
+		w.pauseWrites(second, w.link.DemoteForGood)
+		time.Sleep(300 * ms)
+		w.link.Promote()
+	}}
+}
+
+// pauseWrites holds up scripts for d, and calls demote before they go on.
+func (w *world) pauseWrites(d time.Duration, demote func()) {
+	resumed := make(chan struct{})
+	w.link.InjectFaults(func(int) redistest.Fault {
+		<-resumed
+		return redistest.NoFault
+	})
+	time.Sleep(d)
+	demote()
+	close(resumed)
 }
 
 // expiringConnections has those that were opened together reach ConnMaxLifetime together.

@@ -161,6 +161,10 @@ func overloadRows() (rows []Row) {
 	add(overloadWith("after a short pause", pauses(700*ms, time.Minute)), StayBusy, patient)
 	add(overloadWith("after a pause", pauses(2*second, time.Minute)), StayBusy, patient)
 	add(overloadWith("after a failover", plannedFailover()), StayBusy, func(*Load) {})
+	add(overloadWith("after a failover", plannedFailover()), StayBusy, patient)
+	add(overloadWith("after a failover", plannedFailover()), StayBusy, func(l *Load) {
+		l.Processes, l.TTL, l.Deadline = 1, 5*second, 5*second
+	})
 	add(overloadWith("with pauses", pauses(500*ms, 3*second)), StayBusy, patient)
 	add(overloadWith("beside a neighbor", neighbor(100*ms)), Recover, patient)
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
