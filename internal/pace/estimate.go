@@ -65,7 +65,7 @@ func slowBeyond(roundTrip time.Duration) time.Duration { return roundTrip*5/4 + 
 
 func (e *estimate) slowAfter() time.Duration { return slowBeyond(e.base) }
 
-// isSettling reports whether the current period began within settleTime of a failover.
+// isSettling reports whether the current period began within settleTime of firstReply.
 func (e *estimate) isSettling() bool { return e.periodStart.Before(e.firstReply.Add(settleTime)) }
 
 // add adds the sample of one reply.

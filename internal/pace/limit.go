@@ -100,8 +100,8 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 	return allowed
 }
 
-// delayCap returns maxOwnDelay, or less while a new master settles. That may be slow or far away,
-// which sending less would not cure, so it may always take twice as long as it did at first.
+// delayCap returns maxOwnDelay, or less while a new master settles. The master may be slow or far
+// away, which sending less would not cure. So the cap is higher if its first reply took long.
 func (e *estimate) delayCap() time.Duration {
 	if !e.isSettling() {
 		return maxOwnDelay

@@ -71,7 +71,7 @@ const (
 
 	// A new master then settles for this long. The calls that have piled up are sent meanwhile, so
 	// a later reply is no jump, and they may add less delay than usual.
-	settleTime = 2 * time.Second
+	settleTime = 1500 * time.Millisecond
 
 	// Until there is a limit, the load is at least the number of queued requests, up to this many.
 	// Otherwise a client with few open connections would start with a low limit. They have not delayed
@@ -105,9 +105,6 @@ func (p *Pace) IsBehind() bool { return p.state == behind || p.state == stalledB
 
 // IsStalled reports whether replies have stopped.
 func (p *Pace) IsStalled() bool { return p.state == stalled || p.state == stalledBehind }
-
-// IsOutdated reports whether no reply has been timed since a failover. See [Pace.OnReadOnly].
-func (p *Pace) IsOutdated() bool { return p.outdated }
 
 // Base returns the least latency so far, or 0 if there has been no reply.
 func (p *Pace) Base() time.Duration { return p.estimate.base }
@@ -218,4 +215,10 @@ func (p *Pace) OnReadOnly(now time.Time, queued int) {
 	p.outdated = p.outdated || p.state == stalled
 	p.answered = now
 	p.Resume(now, queued)
+}
+
+// MayHaveFailedOver reports whether a failover may have held up a request that was sent at the
+// given time. If so, a reply that a replica could have given must not be recorded.
+func (p *Pace) MayHaveFailedOver(sent time.Time) bool {
+	return p.IsStalled() || p.outdated && p.answered.After(sent)
 }

@@ -179,6 +179,15 @@ func TestLimitAfterALostConnection(t *testing.T) {
 	}
 }
 
+func TestWhichRequestsAFailoverMayHaveHeldUp(t *testing.T) {
+	c := newClient()
+	sent := c.now
+	c.failOver()
+	if before, after := c.MayHaveFailedOver(sent), c.MayHaveFailedOver(c.now); !before || after {
+		t.Errorf("got %t for a request from before the rejection, and %t after", before, after)
+	}
+}
+
 func TestRequestFromBeforeAFailoverIsNoStall(t *testing.T) {
 	c := newClient()
 	sent := c.now

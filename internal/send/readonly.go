@@ -10,13 +10,13 @@ import (
 // go-redis closes a connection on which a command gets READONLY. If new connections are read-only
 // too, each command would cost a dial. So the node then sends each script once in each
 // trialInterval, as a trial. Other requests are diverted: they wait for the next trial, and fail if
-// that is rejected. Any other outcome of a trial ends this.
+// that is rejected after the server has had time to recover. Any other outcome ends this.
 
 const (
 	trialInterval = 100 * time.Millisecond
 
-	// After writes have paused for a failover, a proxy or DNS gets this long to follow it. Until then
-	// a rejected trial fails no request.
+	// A rejection that takes this long shows that writes have paused for a failover. A proxy or DNS
+	// then gets as long again to follow it.
 	followTime = 500 * time.Millisecond
 
 	// A rejection is fresh for this long. That is also how long a trial may take, if Redis is near.
@@ -39,6 +39,7 @@ type readOnlyState struct {
 
 	err         error     // the last rejection by the server itself; nil if that is over
 	first, last time.Time // of those rejections
+	pausedAt    time.Time // when a rejection last ended a pause; see followTime
 
 	// See blamesServerLocked.
 	pools      driver.Pools
@@ -84,10 +85,14 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 		}
 		return
 	}
+	isNew := s.within(readOnlyMemory) == nil
+	if isNew && time.Since(f.sent) >= followTime {
+		s.pausedAt = time.Now()
+	}
 	if !f.readOnly {
 		return
 	}
-	if s.within(readOnlyMemory) == nil {
+	if isNew {
 		s.first = time.Now()
 		clear(s.triedAt)
 	}
@@ -102,10 +107,11 @@ func (f *flight) noteWriteLocked(r *request, result driver.Result) {
 	}
 }
 
-// wasTrialLocked reports whether the server had had time to recover when f was sent.
+// wasTrialLocked reports whether the server had had time to recover when f was sent, and its
+// address to follow a failover.
 func (f *flight) wasTrialLocked() bool {
-	since := f.sent.Sub(f.queue.node.readOnly.first)
-	return since >= followTime || since >= trialInterval && !f.queue.pace.IsOutdated()
+	s := &f.queue.node.readOnly
+	return f.sent.Sub(s.first) >= trialInterval && f.sent.Sub(s.pausedAt).Abs() >= followTime
 }
 
 // blamesServerLocked reports whether enough new connections have been rejected, now that f has. Its
