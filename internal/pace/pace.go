@@ -217,8 +217,12 @@ func (p *Pace) OnReadOnly(now time.Time, queued int) {
 	p.Resume(now, queued)
 }
 
-// MayHaveFailedOver reports whether a failover may have held up a request that was sent at the
-// given time. If so, a reply that a replica could have given must not be recorded.
-func (p *Pace) MayHaveFailedOver(sent time.Time) bool {
+// OnUnclearReply is for a reply to some requests that a replica could have given too. It reports
+// whether a failover may have held them up. If so, the caller records nothing else: their next
+// reply will tell. They no longer count among those that began a stall, so that one more can go.
+func (p *Pace) OnUnclearReply(sent time.Time, requests int) (mayBeFailover bool) {
+	if p.IsStalled() && sent.Before(p.stalledAt) {
+		p.stalledWith -= requests
+	}
 	return p.IsStalled() || p.outdated && p.answered.After(sent)
 }

@@ -183,8 +183,21 @@ func TestWhichRequestsAFailoverMayHaveHeldUp(t *testing.T) {
 	c := newClient()
 	sent := c.now
 	c.failOver()
-	if before, after := c.MayHaveFailedOver(sent), c.MayHaveFailedOver(c.now); !before || after {
+	if before, after := c.OnUnclearReply(sent, 1), c.OnUnclearReply(c.now, 1); !before || after {
 		t.Errorf("got %t for a request from before the rejection, and %t after", before, after)
+	}
+}
+
+// The other requests may be stuck in a dial or a hook.
+func TestOneRequestGoesAfterAnUnclearReply(t *testing.T) {
+	c := newClient()
+	sent := c.now
+	c.InFlight = 10
+	c.stall()
+	c.OnUnclearReply(sent, 2)
+	c.InFlight = 8
+	if got := c.limit(time.Hour); got != 1 {
+		t.Errorf("%d more requests may go, want 1", got)
 	}
 }
 

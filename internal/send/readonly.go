@@ -15,7 +15,7 @@ import (
 const (
 	trialInterval = 100 * time.Millisecond
 
-	// A rejection that takes this long shows that writes have paused for a failover. A proxy or DNS
+	// If a rejection takes this long, writes have probably paused for a failover. A proxy or DNS
 	// then gets as long again to follow it.
 	followTime = 500 * time.Millisecond
 
