@@ -42,7 +42,8 @@ type Ballot struct {
 	Token int64 // proposed fencing token
 	Epoch Epoch // the server's epoch as last read; zero for a persistent server
 
-	Sent *atomic.Int32 // see [send.Options]
+	Sent     *atomic.Int32 // see [send.Options]
+	Obsolete *atomic.Bool  // see [send.Call]
 }
 
 // RepairRound is the Round of a Ballot that restores a lease on one server while
@@ -80,7 +81,7 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	}
 	args = b.Expiry.appendArgs(args, b.TTL)
 	opts := send.Options{
-		Deadline: b.Deadline, Lane: b.lane(), Sent: b.Sent, Call: new(send.Call),
+		Deadline: b.Deadline, Lane: b.lane(), Sent: b.Sent, Call: &send.Call{Obsolete: b.Obsolete},
 	}
 	reply, err := l.runWithEpoch(ctx, send.Tracked, ballotScript, opts, args...)
 	if err != nil {

@@ -3,6 +3,7 @@ package quorum
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/notify"
@@ -28,6 +29,7 @@ type ID struct {
 	expires      time.Time        // goalHold: the earliest time at which it can expire
 	renewal      renewalState     // goalHold: see repair.go
 	release      *release         // goalLeave: how to release
+	leaving      atomic.Bool      // the goal is goalLeave; its ballots read this without mu
 
 	waitCond func() bool   // condition that a caller is waiting for, or nil
 	waitDone chan struct{} // closed when waitCond becomes true

@@ -154,6 +154,43 @@ func TestSlowServerSkipsEndedIDs(t *testing.T) {
 	})
 }
 
+// A ballot may have to wait for the server's epoch, and for the client's prefix. If its ID has left
+// by then, it would only make the lock look busy. That is not the server's failure.
+func TestBallotIsNotSentAfterItsIDHasLeft(t *testing.T) {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		s := &fixture{t: t, servers: servers}
+		clients[2].AddHook(redistest.Hook{Process: s.process})
+		clients[2].AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				time.Sleep(20 * time.Millisecond)
+				return next(ctx, cmd)
+			},
+		})
+		q := newQuorum(clients, false)
+		var err error
+		if s.Lock, err = q.Lock(q.Senders(direct), "k", 0); err != nil {
+			t.Fatal(err)
+		}
+		s.acquire("before the prefix", 0, true)
+		s.release("before the prefix")
+		s.expect(time.Second, "", "")
+
+		q.servers[2].invalidateEpoch()
+		s.acquire("before the epoch", 0, true)
+		s.release("before the epoch")
+		s.expect(time.Second, "", "")
+		if h := &q.servers[2].health; h.lastErr != nil || !h.failingSince.IsZero() {
+			t.Errorf("the server has been failing since %v with %v", h.failingSince, h.lastErr)
+		}
+
+		// A ballot that has been sent goes on, and so loads the script for later ones.
+		s.acquire("sent", 0, true)
+		synctest.Wait()
+		s.release("sent")
+		s.expect(time.Second, "ballot ballot( release)+", "")
+	})
+}
+
 // failWithPending makes the last server one that has failed, and has n requests in flight that end
 // only when reply is called.
 func (s *fixture) failWithPending(n int) (reply func()) {

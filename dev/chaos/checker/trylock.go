@@ -15,18 +15,53 @@ func checkTryLocks(h *History) []Violation {
 		if !o.refusedAsBusy() || !h.notifiedBetween(o.Called, o.Refused) {
 			continue
 		}
-		others := 0
+		free := max(1, h.onlyPermits(o.Key))
+		var earlier []*Op
 		for _, b := range h.Ops {
-			until := max(h.wantedUntil(b), h.minHoldEnd(b))
-			if b != o && b.Key == o.Key && b.Called <= o.Refused && until >= o.Called {
-				others++
+			switch {
+			case b == o || b.Key != o.Key || b.Called > o.Refused:
+			case max(h.wantedUntil(b), h.minHoldEnd(b)) >= o.Called:
+				free--
+			case b.Released && b.Process != o.Process && !(b.Read && o.Read):
+				earlier = append(earlier, b)
 			}
 		}
-		if others < max(1, h.onlyPermits(o.Key)) {
+		if free > 0 && !h.isBlockedByLag(o, earlier, free) {
 			f.Add(o.Key, "%s was refused the lock, which nobody held or wanted", o)
 		}
 	}
 	return f.Violations
+}
+
+// isBlockedByLag reports whether earlier holders have left the try o no majority of a quorum,
+// because Unlock waits only for a majority. It takes free of them to occupy a server.
+func (h *History) isBlockedByLag(o *Op, earlier []*Op, free int) bool {
+	occupied := 0
+	for server := range h.Servers {
+		ids := make(map[string]bool)
+		for _, b := range earlier {
+			if h.lagsOn(server, b, o) {
+				ids[b.ID] = true
+			}
+		}
+		if len(ids) >= free {
+			occupied++
+		}
+	}
+	return h.Servers > 0 && h.Servers-occupied <= h.Servers/2
+}
+
+// lagsOn reports whether the holder b had asked a server for the lock before it unlocked, and still
+// had a request in flight to it during the try o.
+func (h *History) lagsOn(server int, b, o *Op) bool {
+	var asked, inFlight bool
+	for _, q := range h.Requests {
+		if q.Server == server && q.Key == b.Key && q.ID == b.ID {
+			asked = asked || q.Script == Acquire && q.Sent <= b.Unlocked
+			inFlight = inFlight || q.Sent <= o.Refused && q.Replied >= o.Called
+		}
+	}
+	return asked && inFlight
 }
 
 // wantedUntil returns the time until which o may have held the lock or blocked others.
