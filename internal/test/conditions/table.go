@@ -40,7 +40,8 @@ const (
 
 // Table has all rows.
 var Table = slices.Concat(
-	slowRows(), overloadRows(), dialRows(), connectionRows(), programRows(), incidentRows(),
+	slowRows(), overloadRows(), mixedOverloadRows(), dialRows(), connectionRows(), programRows(),
+	incidentRows(),
 )
 
 // forWays returns a row for each way to lock.
@@ -126,11 +127,13 @@ func tightRows() []Row {
 	}
 }
 
-// overloadRows have a server that the usual load keeps 70% busy.
+// heavy keeps the server 70% busy.
+var heavy = Load{Rate: 175, Deadline: second, Processes: 4, PoolSize: 20, ScriptTime: 2 * ms}
+
+// overloadRows have a server that lacks the time for all calls.
 func overloadRows() (rows []Row) {
-	usual := Load{Rate: 175, Deadline: second, Processes: 4, PoolSize: 20, ScriptTime: 2 * ms}
 	add := func(c Condition, goal Goal, change func(*Load)) {
-		l := usual
+		l := heavy
 		change(&l)
 		rows = append(rows, Row{Condition: c, Load: l, Goal: goal})
 	}
@@ -156,21 +159,30 @@ func overloadRows() (rows []Row) {
 	add(overload(3).lasting(6*second), StayBusy, func(l *Load) {
 		*l = Load{Rate: 1150, Deadline: 500 * ms, Processes: 10, ScriptTime: 300 * time.Microsecond}
 	})
-	patient := func(l *Load) { l.Deadline = 5 * second }
-	add(overloadWith("after a pause", pauses(2*second, time.Minute)), StayBusy, func(*Load) {})
-	add(overloadWith("after a short pause", pauses(700*ms, time.Minute)), StayBusy, patient)
-	add(overloadWith("after a pause", pauses(2*second, time.Minute)), StayBusy, patient)
-	add(overloadWith("after a failover", plannedFailover()), StayBusy, func(*Load) {})
-	add(overloadWith("after a failover", plannedFailover()), StayBusy, patient)
-	add(overloadWith("after a failover", plannedFailover()), StayBusy, func(l *Load) {
-		l.Processes, l.TTL, l.Deadline = 1, 5*second, 5*second
-	})
-	add(overloadWith("with pauses", pauses(500*ms, 3*second)), StayBusy, patient)
-	add(overloadWith("beside a neighbor", neighbor(100*ms)), Recover, patient)
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: 5 * second, TTL: 5 * second} })
 	add(pause(3*second), Recover, func(*Load) {})
 	return rows
+}
+
+// mixedOverloadRows have an overload, and other trouble as well.
+func mixedOverloadRows() []Row {
+	patient := heavy
+	patient.Deadline = 5 * second
+	single := patient
+	single.Processes, single.TTL = 1, 5*second
+	afterPause := overloadWith("after a pause", pauses(2*second, time.Minute))
+	afterFailover := overloadWith("after a failover", plannedFailover())
+	return []Row{
+		{afterPause, heavy, StayBusy},
+		{overloadWith("after a short pause", pauses(700*ms, time.Minute)), patient, StayBusy},
+		{afterPause, patient, StayBusy},
+		{afterFailover, heavy, StayBusy},
+		{afterFailover, patient, StayBusy},
+		{afterFailover, single, StayBusy},
+		{overloadWith("with pauses", pauses(500*ms, 3*second)), patient, StayBusy},
+		{overloadWith("beside a neighbor", neighbor(100*ms)), patient, Recover},
+	}
 }
 
 // overloadWith adds more trouble to an overload.
