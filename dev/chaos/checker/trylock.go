@@ -6,6 +6,9 @@ import "time"
 // a grant in the background.
 const cleanupTime = 200 * time.Millisecond
 
+// batchDelay is how long a request may wait for others before it is sent.
+const batchDelay = 10 * time.Millisecond
+
 // checkTryLocks finds tries that were refused because of something that Redis should no longer
 // have had: an idle retained lock, or the lease, permit or place of a call that has ended. The
 // model accepts these refusals. They are avoidable only without faults.
@@ -34,8 +37,8 @@ func checkTryLocks(h *History) []Violation {
 }
 
 // isBlockedByLag reports whether earlier holders have left the try o no majority of a quorum,
-// because Unlock waits only for a majority. It takes free of them to occupy a server.
-func (h *History) isBlockedByLag(o *Op, earlier []*Op, free int) bool {
+// because Unlock waits only for a majority. room is how many more holders a server can take.
+func (h *History) isBlockedByLag(o *Op, earlier []*Op, room int) bool {
 	occupied := 0
 	for server := range h.Servers {
 		ids := make(map[string]bool)
@@ -44,24 +47,31 @@ func (h *History) isBlockedByLag(o *Op, earlier []*Op, free int) bool {
 				ids[b.ID] = true
 			}
 		}
-		if len(ids) >= free {
+		if len(ids) >= room {
 			occupied++
 		}
 	}
 	return h.Servers > 0 && h.Servers-occupied <= h.Servers/2
 }
 
-// lagsOn reports whether the holder b had asked a server for the lock before it unlocked, and still
-// had a request in flight to it during the try o.
+// lagsOn reports whether a server was still catching up with the Unlock of b when the try o began.
+// b must have asked it for the lock before that Unlock returned. What was in flight then may only
+// be followed, without a pause, by a repeat of a failed ballot and by releases.
 func (h *History) lagsOn(server int, b, o *Op) bool {
-	var asked, inFlight bool
+	var asked, failed bool
+	until := b.Unlocked
 	for _, q := range h.Requests {
-		if q.Server == server && q.Key == b.Key && q.ID == b.ID {
-			asked = asked || q.Script == Acquire && q.Sent <= b.Unlocked
-			inFlight = inFlight || q.Sent <= o.Refused && q.Replied >= o.Called
+		if q.Server != server || q.Key != b.Key || q.ID != b.ID {
+			continue
+		}
+		mayFollow := q.Script == Release || q.Script == Acquire && failed
+		if q.Sent <= b.Unlocked || mayFollow && q.Sent <= until.Add(batchDelay) {
+			asked = asked || q.Script == Acquire
+			failed = q.Outcome == Unknown
+			until = max(until, q.Replied)
 		}
 	}
-	return asked && inFlight
+	return asked && until >= o.Called
 }
 
 // wantedUntil returns the time until which o may have held the lock or blocked others.

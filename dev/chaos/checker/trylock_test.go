@@ -2,34 +2,50 @@ package checker
 
 import "testing"
 
-// A lag is how one server of a quorum is behind an Unlock. The times are in ms.
-type lag struct{ server, asked, released int }
+// A trip is a request and its reply. The times are in ms.
+type trip struct {
+	script        Script
+	sent, replied int
+	outcome       Outcome
+}
 
+// The first holder's release to server 0 is in flight until 55. The second holder's Unlock returns
+// at 31, and the try begins at 50.
 func TestTryAfterUnlocksOnAQuorum(t *testing.T) {
+	ballot, release := trip{Acquire, 20, 35, Yes}, trip{Release, 35, 55, Yes}
+	noScript, again := trip{Acquire, 20, 35, Unknown}, trip{Acquire, 35, 55, Yes}
 	for name, c := range map[string]struct {
-		second  lag // the first holder's is {0, 0, 55}
-		process int // of the try, from 50 to 52
-		want    int
+		trips           []trip // of the second holder
+		server, process int    // of those trips, and of the try
+		want            int
 	}{
-		"releases are in flight to a majority":  {lag{1, 20, 55}, 2, 0},
-		"they are in flight to one server":      {lag{0, 20, 55}, 2, 1},
-		"one has had its reply":                 {lag{1, 20, 49}, 2, 1},
-		"one has not been sent":                 {lag{1, 20, 80}, 2, 1},
-		"a ballot was first sent after Unlock":  {lag{1, 32, 55}, 2, 1},
-		"the process could wait for its Unlock": {lag{1, 20, 55}, 1, 1},
+		"a majority has releases in flight": {[]trip{ballot, release}, 1, 2, 0},
+		"a ballot is repeated":              {[]trip{noScript, again}, 1, 2, 0},
+		"only one server has them":          {[]trip{ballot, release}, 0, 2, 1},
+		"the release has had its reply":     {[]trip{ballot, {Release, 35, 49, Yes}}, 1, 2, 1},
+		"the release is sent late":          {[]trip{ballot, {Release, 49, 69, Yes}}, 1, 2, 1},
+		"a renewal follows":                 {[]trip{ballot, {Renew, 35, 55, Yes}}, 1, 2, 1},
+		"another ballot follows":            {[]trip{ballot, again}, 1, 2, 1},
+		"the first ballot is sent late":     {[]trip{{Acquire, 32, 35, Yes}, release}, 1, 2, 1},
+		"the holder's own process tries":    {[]trip{ballot, release}, 1, 1, 1},
 	} {
 		b := newBuilder()
 		b.Servers = 3
-		holders := []*Op{b.holds(0, 0, 1, 10, 10), b.holds(1, 20, 21, 30, 20)}
+		first, second := b.holds(0, 0, 1, 10, 10), b.holds(1, 20, 21, 30, 20)
 		b.tryLock(c.process, 50, 52)
 		b.Requests = nil
-		for i, l := range []lag{{0, 0, 55}, c.second} {
-			b.onServer(l.server, holders[i], Acquire, l.asked, Yes)
-			release := b.request(holders[i], Release, l.released-10, Yes)
-			release.Server, release.Replied = l.server, at(l.released)
-		}
+		b.trips(0, first, trip{Acquire, 0, 25, Yes}, trip{Release, 25, 55, Yes})
+		b.trips(c.server, second, c.trips...)
 		if got := checkTryLocks(b.History); len(got) != c.want {
 			t.Errorf("%s: got %v, want %d violations", name, got, c.want)
 		}
+	}
+}
+
+// trips adds requests of o to one server of a quorum.
+func (b *builder) trips(server int, o *Op, trips ...trip) {
+	for _, t := range trips {
+		q := b.request(o, t.script, t.sent, t.outcome)
+		q.Server, q.Replied = server, at(t.replied)
 	}
 }
