@@ -10,9 +10,9 @@ type estimate struct {
 	base time.Duration // the least latency, or 0 if unknown
 
 	// others is the part of the latency that our requests do not cause. It is what a request took
-	// when few had been in flight for three periods, or after a jump, and no more than any period's
-	// latency since. It may include the backlog of other lock clients, so it is halved while replies
-	// take twice as long. It is forgotten if it was only a pause.
+	// when few had been in flight for three periods, after a jump, or on a slow new master, and no
+	// more than any period's latency since. It may include the backlog of other lock clients, so it is
+	// halved while replies take twice as long. It is forgotten if it was only a pause.
 	others time.Duration
 
 	periods     [8]period // the current one first
@@ -22,9 +22,9 @@ type estimate struct {
 	steady    time.Duration // the latency of a recent period
 	steadyFor int           // how many later periods had about that latency, up to probePeriods
 
-	// These are of the last new master's first timed reply. See settleTime.
-	firstReply   time.Time
-	firstLatency time.Duration
+	// These are of the last new master's first timed reply. See failover.go.
+	firstReply time.Time
+	first      period
 }
 
 // A period has sums over the requests that were answered during it.
@@ -65,9 +65,6 @@ func slowBeyond(roundTrip time.Duration) time.Duration { return roundTrip*5/4 + 
 
 func (e *estimate) slowAfter() time.Duration { return slowBeyond(e.base) }
 
-// isSettling reports whether the current period began within settleTime of firstReply.
-func (e *estimate) isSettling() bool { return e.periodStart.Before(e.firstReply.Add(settleTime)) }
-
 // add adds the sample of one reply.
 func (e *estimate) add(now time.Time, sample period, inFlight int) {
 	e.base = min(e.base, sample.latency())
@@ -79,7 +76,8 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 	if e.wasPause(sample) {
 		e.others = e.base
 	}
-	if sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight() || e.isJump(sample) {
+	isQuiet := sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight()
+	if isQuiet || e.isJump(sample) || e.isSlowMaster(sample) {
 		e.others = sample.latency()
 	}
 }

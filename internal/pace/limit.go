@@ -9,16 +9,12 @@ import "time"
 //  2. It fits: the delay that our requests cause stays within what its caller can spare.
 //  3. It probes: the latency is steady, so it may not depend on our requests at all.
 //
-// While the estimate is outdated, a fixed limit takes the place of these: see [Pace.OnReadOnly].
+// While the estimate is outdated, a fixed limit takes the place of these: see failover.go.
 
 const (
 	// If callers have plenty of time, our requests may add maxOwnDelay to the latency. With more, the
 	// program's own commands would pile up in its pool.
 	maxOwnDelay = 900 * time.Millisecond
-
-	// A failover empties that pool. A command that must dial takes about three round trips, and if it
-	// times out, the next must dial again. So less is allowed while a new master settles.
-	settlingDelay = maxOwnDelay / 3
 
 	// Beyond this delay, the limit follows the highest cost.
 	waryDelay = maxOwnDelay / 2
@@ -57,7 +53,7 @@ func (p *Pace) Admits(kind Kind, timeLeft time.Duration, taken int) bool {
 	case kind == Background:
 		return time.Duration(n)*e.recent().cost() <= e.slowAfter()
 	case p.outdated:
-		return n < outdatedRequests && p.RepliesWithin(timeLeft)
+		return n < e.outdatedLimit() && p.RepliesWithin(timeLeft)
 	default:
 		hasRoom := n < fewRequests || e.fits(kind, timeLeft, n) || e.probes(n)
 		return hasRoom && p.RepliesWithin(timeLeft)
@@ -98,15 +94,6 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 		return max(allowed, e.others*3/4)
 	}
 	return allowed
-}
-
-// delayCap returns maxOwnDelay, or less while a new master settles. The master may be slow or far
-// away, which sending less would not cure. So the cap is higher if its first reply took long.
-func (e *estimate) delayCap() time.Duration {
-	if !e.isSettling() {
-		return maxOwnDelay
-	}
-	return min(max(settlingDelay, 2*e.firstLatency), maxOwnDelay)
 }
 
 // extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes

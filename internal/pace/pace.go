@@ -10,7 +10,8 @@
 //	latency = others + cost × requests in flight
 //
 // estimate.go measures both. There is no limit until replies are slower than others explains. Then
-// our requests may use half of the time that others leaves a caller: see limit.go.
+// our requests may use half of the time that others leaves a caller: see limit.go. failover.go has
+// the rules for a new master.
 //
 // A holder's requests are neither held back nor counted: their number follows that of the grants.
 //
@@ -64,14 +65,6 @@ const (
 
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.
 	stalledRequests = 4
-
-	// outdatedRequests may be in flight while the estimate is outdated. With more, a few clients
-	// overload a busy server. With fewer, a distant client's burst takes too many round trips.
-	outdatedRequests = 32
-
-	// A new master then settles for this long. The calls that have piled up are sent meanwhile, so
-	// a later reply is no jump, and they may add less delay than usual.
-	settleTime = 1500 * time.Millisecond
 
 	// Until there is a limit, the load is at least the number of queued requests, up to this many.
 	// Otherwise a client with few open connections would start with a low limit. They have not delayed
@@ -147,7 +140,7 @@ func (p *Pace) OnReply(now time.Time, r Reply) {
 	e.add(now, sample, p.InFlight)
 	if p.outdated {
 		p.outdated = false
-		e.firstReply, e.firstLatency = now, sample.latency()
+		e.firstReply, e.first = now, sample
 	}
 	if p.state == free {
 		e.periods[0].load += r.Requests * max(0, min(r.Queued, maxWaitingLoad)-r.Load)
@@ -205,24 +198,4 @@ func (p *Pace) Resume(now time.Time, queued int) {
 	case p.state == stalled:
 		p.state = free
 	}
-}
-
-// OnReadOnly is Resume for a request that a replica has rejected. If that ends a stall, the stall
-// was a failover, and the estimate is outdated until a reply that needed no dial has been timed. A
-// client that was behind keeps its limit, which was measured under load. Older requests may be
-// dialing too, which is no new stall.
-func (p *Pace) OnReadOnly(now time.Time, queued int) {
-	p.outdated = p.outdated || p.state == stalled
-	p.answered = now
-	p.Resume(now, queued)
-}
-
-// OnUnclearReply is for a reply to some requests that a replica could have given too. It reports
-// whether a failover may have held them up. If so, the caller records nothing else: their next
-// reply will tell. They no longer count among those that began a stall, so that one more can go.
-func (p *Pace) OnUnclearReply(sent time.Time, requests int) (mayBeFailover bool) {
-	if p.IsStalled() && sent.Before(p.stalledAt) {
-		p.stalledWith -= requests
-	}
-	return p.IsStalled() || p.outdated && p.answered.After(sent)
 }

@@ -129,16 +129,50 @@ func TestLimitAfterAFailover(t *testing.T) {
 		}
 	}
 	c.failOver()
-	expect("at first", time.Hour, 32)
+	expect("at first", time.Hour, 16)
 	expect("at first", ms, 0)
 	c.OnUntimedReply(c.now)
 	c.stall()
 	resume(1000)(c)
-	expect("after a dial and another stall", time.Hour, 32)
+	expect("after a dial and another stall", time.Hour, 16)
 	c.replies(2, 32, 320*ms)
 	expect("after timed replies", time.Hour, 65) // twice the first latency, at 10 ms each
 	c.replies(6, 32, 320*ms)
 	expect("after settleTime", time.Hour, 91) // maxOwnDelay
+}
+
+func TestDistantClientsLimitAfterAFailover(t *testing.T) {
+	c := &client{now: time.Unix(0, 0)}
+	c.replies(10, 1, 30*ms)
+	c.failOver()
+	if got, want := c.limit(time.Hour), 32; got != want {
+		t.Errorf("the limit is %d, want %d", got, want)
+	}
+}
+
+func TestWhenANewMasterCountsAsSlow(t *testing.T) {
+	for name, next := range map[string]struct {
+		first, latency time.Duration // the first reply has a load of 16
+		load           int
+		want           bool
+	}{
+		"more requests take as long": {450 * ms, 460 * ms, 32, true},
+		"they take longer":           {450 * ms, 600 * ms, 32, false},
+		"the load is about the same": {450 * ms, 450 * ms, 19, false},
+		"the delay is short":         {150 * ms, 150 * ms, 32, false},
+	} {
+		c := newClient()
+		c.failOver()
+		c.replies(1, 16, next.first)
+		c.replies(1, next.load, next.latency)
+		if got := c.IsCatchingUp(); got != next.want {
+			t.Errorf("%s: IsCatchingUp returned %t", name, got)
+		}
+		c.replies(int(catchUpTime/next.latency)+1, next.load, next.latency)
+		if c.IsCatchingUp() {
+			t.Errorf("%s: it is still catching up after %v", name, catchUpTime)
+		}
+	}
 }
 
 // The first reply shows that the new master is near, so a later one has waited for our requests.

@@ -271,7 +271,7 @@ func TestPaceAfterAFailover(t *testing.T) {
 		defer holdScripts(s.Link)()
 		resumeOld()
 		time.Sleep(200 * ms)
-		if got, want := inFlight.Load(), int64(32); got != want {
+		if got, want := inFlight.Load(), int64(16); got != want {
 			t.Errorf("%d requests are in flight, want %d", got, want)
 		}
 	})

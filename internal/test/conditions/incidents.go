@@ -33,6 +33,7 @@ func incidentRows() []Row {
 		forLoads(balancedOverReplica(), tries, small, patientBurst, nearBurst),
 		forLoads(plannedFailover(), smallBurst),
 		forLoads(lateFailover(), Load{Way: Try, Deadline: 5 * second}),
+		forLoads(distantFailover(), Load{Deadline: 5 * second, TTL: 30 * second}),
 		forLoads(expiringConnections(), smallBurst),
 		forLoads(shapedTraffic(), busy),
 		[]Row{
@@ -117,6 +118,15 @@ func lateFailover() Condition {
 		w.pauseWrites(second, w.link.DemoteForGood)
 		time.Sleep(300 * ms)
 		w.link.Promote()
+	}}
+}
+
+// distantFailover is a planned one to a master that is much further away.
+func distantFailover() Condition {
+	const name = "a failover leads 450 ms away"
+	return Condition{name: name, duration: 12 * second, last: func(w *world) {
+		plannedFailover().last(w)
+		jitter(450*ms, 10*ms).last(w)
 	}}
 }
 

@@ -169,8 +169,9 @@ func overloadRows() (rows []Row) {
 func mixedOverloadRows() []Row {
 	patient := heavy
 	patient.Deadline = 5 * second
-	single := patient
+	single, many := patient, patient
 	single.Processes, single.TTL = 1, 5*second
+	many.Processes = 8
 	afterPause := overloadWith("after a pause", pauses(2*second, time.Minute))
 	afterFailover := overloadWith("after a failover", plannedFailover())
 	return []Row{
@@ -180,6 +181,7 @@ func mixedOverloadRows() []Row {
 		{afterFailover, heavy, StayBusy},
 		{afterFailover, patient, StayBusy},
 		{afterFailover, single, StayBusy},
+		{afterFailover, many, Recover},
 		{overloadWith("with pauses", pauses(500*ms, 3*second)), patient, StayBusy},
 		{overloadWith("beside a neighbor", neighbor(100*ms)), patient, Recover},
 	}
