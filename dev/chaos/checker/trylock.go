@@ -56,7 +56,7 @@ func (h *History) isBlockedByLag(o *Op, earlier []*Op, room int) bool {
 
 // lagsOn reports whether a server was still catching up with the Unlock of b when the try o began.
 // b must have asked it for the lock before that Unlock returned. What was in flight then may only
-// be followed, without a pause, by a repeat of a failed ballot and by releases.
+// be followed, without a pause, by a repeat of a failed ballot, and by releases until one succeeds.
 func (h *History) lagsOn(server int, b, o *Op) bool {
 	var asked, failed bool
 	until := b.Unlocked
@@ -66,9 +66,12 @@ func (h *History) lagsOn(server int, b, o *Op) bool {
 		}
 		mayFollow := q.Script == Release || q.Script == Acquire && failed
 		if q.Sent <= b.Unlocked || mayFollow && q.Sent <= until.Add(batchDelay) {
-			asked = asked || q.Script == Acquire
-			failed = q.Outcome == Unknown
 			until = max(until, q.Replied)
+			if q.Script == Acquire {
+				asked, failed = true, q.Outcome == Unknown
+			} else if q.Script == Release && q.Outcome == Yes && q.Replied >= b.UnlockCalled {
+				break
+			}
 		}
 	}
 	return asked && until >= o.Called
