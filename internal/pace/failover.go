@@ -12,9 +12,11 @@ import "time"
 
 const (
 	// outdatedRequests may be in flight during step 1. With more, a few clients overload a busy
-	// server. A distant client gets twice as many, or its burst would take too many round trips.
+	// server. Callers with less than rushedTime have time for only a few round trips, and fewer of
+	// them can have piled up. So their limit is higher in proportion, by a factor of up to maxRush.
 	outdatedRequests = 16
-	distant          = 10 * time.Millisecond
+	rushedTime       = 2 * time.Second
+	maxRush          = 16
 
 	// settleTime is how long step 2 lasts. The calls that have piled up are sent meanwhile, so a later
 	// reply is no jump. A slow master needs catchUpTime for them.
@@ -29,9 +31,12 @@ const (
 // OnReadOnly is Resume for a request that a replica has rejected. If that ends a stall, the stall
 // was a failover, and the estimate is outdated until a reply that needed no dial has been timed. A
 // client that was behind keeps its limit, which was measured under load. Older requests may be
-// dialing too, which is no new stall.
-func (p *Pace) OnReadOnly(now time.Time, queued int) {
-	p.outdated = p.outdated || p.state == stalled
+// dialing too, which is no new stall. timeLeft is that of the newest queued call.
+func (p *Pace) OnReadOnly(now time.Time, queued int, timeLeft time.Duration) {
+	if p.state == stalled {
+		timeLeft = min(max(timeLeft, rushedTime/maxRush), rushedTime)
+		p.outdated, p.outdatedLimit = true, int(outdatedRequests*rushedTime/timeLeft)
+	}
 	p.answered = now
 	p.Resume(now, queued)
 }
@@ -51,13 +56,6 @@ func (p *Pace) OnUnclearReply(sent time.Time, requests int) (mayBeFailover bool)
 func (p *Pace) IsCatchingUp() bool {
 	e := &p.estimate
 	return e.others > e.slowAfter() && e.periodStart.Before(e.firstReply.Add(catchUpTime))
-}
-
-func (e *estimate) outdatedLimit() int {
-	if e.base >= distant {
-		return 2 * outdatedRequests
-	}
-	return outdatedRequests
 }
 
 // isSettling reports whether the current period began within settleTime of firstReply.

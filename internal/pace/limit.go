@@ -53,7 +53,7 @@ func (p *Pace) Admits(kind Kind, timeLeft time.Duration, taken int) bool {
 	case kind == Background:
 		return time.Duration(n)*e.recent().cost() <= e.slowAfter()
 	case p.outdated:
-		return n < e.outdatedLimit() && p.RepliesWithin(timeLeft)
+		return n < p.outdatedLimit && p.RepliesWithin(timeLeft)
 	default:
 		hasRoom := n < fewRequests || e.fits(kind, timeLeft, n) || e.probes(n)
 		return hasRoom && p.RepliesWithin(timeLeft)

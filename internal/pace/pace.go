@@ -83,7 +83,9 @@ type Pace struct {
 	state    state
 	estimate estimate
 	answered time.Time // no request that was sent before this starts a stall
-	outdated bool      // the estimate is of a former master; see OnReadOnly
+
+	outdated      bool // the estimate is of a former master; see OnReadOnly
+	outdatedLimit int  // which applies meanwhile
 
 	// These are valid during a stall.
 	stalledAt   time.Time // when it was noticed

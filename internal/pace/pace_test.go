@@ -118,7 +118,7 @@ func TestFewRequestsGoDuringAStall(t *testing.T) {
 func (c *client) failOver() {
 	c.stall()
 	c.now = c.now.Add(time.Second)
-	c.OnReadOnly(c.now, 1000)
+	c.OnReadOnly(c.now, 1000, time.Hour)
 }
 
 func TestLimitAfterAFailover(t *testing.T) {
@@ -141,12 +141,16 @@ func TestLimitAfterAFailover(t *testing.T) {
 	expect("after settleTime", time.Hour, 91) // maxOwnDelay
 }
 
-func TestDistantClientsLimitAfterAFailover(t *testing.T) {
-	c := &client{now: time.Unix(0, 0)}
-	c.replies(10, 1, 30*ms)
-	c.failOver()
-	if got, want := c.limit(time.Hour), 32; got != want {
-		t.Errorf("the limit is %d, want %d", got, want)
+func TestLimitOfRushedCallersAfterAFailover(t *testing.T) {
+	for timeLeft, want := range map[time.Duration]int{
+		2 * time.Second: 16, time.Second: 32, 250 * ms: 128, 0: 256, -time.Second: 256,
+	} {
+		c := newClient()
+		c.stall()
+		c.OnReadOnly(c.now.Add(time.Second), 1000, timeLeft)
+		if got := c.limit(time.Hour); got != want {
+			t.Errorf("with %v left, the limit is %d, want %d", timeLeft, got, want)
+		}
 	}
 }
 

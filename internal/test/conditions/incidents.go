@@ -2,6 +2,7 @@ package conditions
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"time"
@@ -27,13 +28,16 @@ func incidentRows() []Row {
 	smallBurst.Rate, smallBurst.Burst, smallBurst.BurstAfter = 3, 200, 1800*ms
 	patientBurst := smallBurst
 	patientBurst.Deadline = second
+	movedBurst := smallBurst
+	movedBurst.RoundTrip = 0
 	nearBurst := Load{Way: Mutex, Rate: 3, Burst: 200, Deadline: 250 * ms, PoolSize: 10}
 	return slices.Concat(
 		forLoads(expiredPassword(), tightBurst, smallBurst),
 		forLoads(balancedOverReplica(), tries, small, patientBurst, nearBurst),
 		forLoads(plannedFailover(), smallBurst),
 		forLoads(lateFailover(), Load{Way: Try, Deadline: 5 * second}),
-		forLoads(distantFailover(), Load{Deadline: 5 * second, TTL: 30 * second}),
+		forLoads(distantFailover(450*ms), Load{Deadline: 5 * second, TTL: 30 * second}),
+		forLoads(distantFailover(30*ms).lasting(3*second), movedBurst),
 		forLoads(expiringConnections(), smallBurst),
 		forLoads(shapedTraffic(), busy),
 		[]Row{
@@ -121,12 +125,12 @@ func lateFailover() Condition {
 	}}
 }
 
-// distantFailover is a planned one to a master that is much further away.
-func distantFailover() Condition {
-	const name = "a failover leads 450 ms away"
+// distantFailover is a planned one to a master that is further away by d.
+func distantFailover(d time.Duration) Condition {
+	name := fmt.Sprint("a failover adds a delay of ", d)
 	return Condition{name: name, duration: 12 * second, last: func(w *world) {
 		plannedFailover().last(w)
-		jitter(450*ms, 10*ms).last(w)
+		jitter(d, d/50).last(w)
 	}}
 }
 
