@@ -56,7 +56,7 @@ func (h *History) isBlockedByLag(o *Op, earlier []*Op, room int) bool {
 
 // lagsOn reports whether a server was still catching up with the Unlock of b when the try o began.
 // b must have asked it for the lock before that Unlock returned. What was in flight then may only
-// be followed, without a pause, by a repeat of a failed ballot, and by releases until one succeeds.
+// be followed, without a pause, by a repeat of a failed ballot, and by releases up to an answer.
 func (h *History) lagsOn(server int, b, o *Op) bool {
 	var asked, failed bool
 	until := b.Unlocked
@@ -67,9 +67,9 @@ func (h *History) lagsOn(server int, b, o *Op) bool {
 		mayFollow := q.Script == Release || q.Script == Acquire && failed
 		if q.Sent <= b.Unlocked || mayFollow && q.Sent <= until.Add(batchDelay) {
 			until = max(until, q.Replied)
-			if q.Script == Acquire {
-				asked, failed = true, q.Outcome == Unknown
-			} else if q.Script == Release && q.Outcome == Yes && q.Replied >= b.UnlockCalled {
+			asked = asked || q.Script == Acquire
+			failed = q.Script == Acquire && q.Outcome == Unknown
+			if q.Script == Release && q.Outcome != Unknown && q.Sent >= b.UnlockCalled {
 				break
 			}
 		}

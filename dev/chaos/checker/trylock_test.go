@@ -26,6 +26,7 @@ func TestTryAfterUnlocksOnAQuorum(t *testing.T) {
 		"the release has had its reply":     {[]trip{ballot, {Release, 35, 49, Yes}}, 1, 2, 1},
 		"a ballot follows a failed release": {[]trip{ballot, failed, {Acquire, 40, 55, Yes}}, 1, 2, 1},
 		"a release follows one that worked": {[]trip{ballot, done, {Release, 40, 55, No}}, 1, 2, 1},
+		"a release precedes the repeat":     {[]trip{noScript, failed, {Acquire, 40, 55, Yes}}, 1, 2, 1},
 		"the release is sent late":          {[]trip{ballot, {Release, 49, 69, Yes}}, 1, 2, 1},
 		"a renewal follows":                 {[]trip{ballot, {Renew, 35, 55, Yes}}, 1, 2, 1},
 		"another ballot follows":            {[]trip{ballot, again}, 1, 2, 1},
