@@ -247,34 +247,51 @@ func TestPaceAfterAPauseInAnOverload(t *testing.T) {
 	}
 }
 
-// The old master pauses, and then rejects what it has. The new one has yet to reply.
 func TestPaceAfterAFailover(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		var inFlight atomic.Int64
-		client := s.Client()
-		client.AddHook(countEchoes(&inFlight))
-		sender := send.NewPipeline(client)
-		s.Link.SetDelay(ms)
-		for range 3 {
-			sendBatch(t, sender, 2, time.Second)
-		}
-		var calls sync.WaitGroup
-		defer calls.Wait()
-		resumeOld := holdScripts(s.Link)
-		for _, n := range []int{1, 200} { // the first makes the stall known
-			for range n {
-				calls.Go(func() { sendWithin(t.Context(), t, sender, time.Minute) })
+	// The burst has a second left when the pause ends, or most of a minute.
+	for timeout, want := range map[time.Duration]int64{2 * time.Second: 32, time.Minute: 16} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			if got := inFlightAfterAFailover(t, s, timeout); got != want {
+				t.Errorf("with a timeout of %v, %d requests are in flight, want %d", timeout, got, want)
 			}
-			time.Sleep(time.Second)
+		})
+	}
+}
+
+// inFlightAfterAFailover has the old master pause, and then reject what it has. A burst with
+// timeout and a few patient calls arrive meanwhile. The new master has yet to reply.
+func inFlightAfterAFailover(t *testing.T, s *redistest.Server, timeout time.Duration) int64 {
+	var inFlight atomic.Int64
+	client := s.Client()
+	client.AddHook(countEchoes(&inFlight))
+	sender := send.NewPipeline(client)
+	s.Link.SetDelay(ms)
+	for range 3 {
+		sendBatch(t, sender, 2, time.Second)
+	}
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	start := func(n int, timeout, pause time.Duration) {
+		cmd := send.Echo("lock")
+		cmd.Deadline = time.Now().Add(timeout)
+		for range n {
+			calls.Go(func() {
+				if err := sender.Send(t.Context(), cmd).Err; err != nil {
+					t.Error(err)
+				}
+			})
 		}
-		s.Link.Demote()
-		defer holdScripts(s.Link)()
-		resumeOld()
-		time.Sleep(200 * ms)
-		if got, want := inFlight.Load(), int64(16); got != want {
-			t.Errorf("%d requests are in flight, want %d", got, want)
-		}
-	})
+		time.Sleep(pause)
+	}
+	resumeOld := holdScripts(s.Link)
+	start(1, time.Minute, time.Second) // it makes the stall known
+	start(200, timeout, 500*ms)
+	start(5, time.Minute, 500*ms)
+	s.Link.Demote()
+	defer holdScripts(s.Link)()
+	resumeOld()
+	time.Sleep(200 * ms)
+	return inFlight.Load()
 }
 
 // holdScripts delays the scripts that arrive from now on, until resume is called.
