@@ -56,7 +56,8 @@ func (h *History) isBlockedByLag(o *Op, earlier []*Op, room int) bool {
 
 // lagsOn reports whether a server was still catching up with the Unlock of b when the try o began.
 // b must have asked it for the lock before that Unlock returned. What was in flight then may only
-// be followed, without a pause, by a repeat of a failed ballot, and by releases up to an answer.
+// be followed, without a pause, by the immediate repeat of a failed ballot, and by releases until
+// one is answered.
 func (h *History) lagsOn(server int, b, o *Op) bool {
 	var asked, failed bool
 	until := b.Unlocked
