@@ -16,6 +16,7 @@ func TestTryAfterUnlocksOnAQuorum(t *testing.T) {
 	noScript, again := trip{Acquire, 20, 35, Unknown}, trip{Acquire, 35, 55, Yes}
 	failed, done := trip{Release, 35, 40, Unknown}, trip{Release, 35, 40, Yes}
 	refused, returned := trip{Release, 35, 40, No}, trip{Release, 21, 30, Yes}
+	next := trip{Acquire, 30, 35, Yes}
 	for name, c := range map[string]struct {
 		trips           []trip // of the second holder
 		server, process int    // of those trips, and of the try
@@ -29,7 +30,7 @@ func TestTryAfterUnlocksOnAQuorum(t *testing.T) {
 		"a release follows one that worked": {[]trip{ballot, done, {Release, 40, 55, No}}, 1, 2, 1},
 		"a ballot follows two failures":     {[]trip{noScript, failed, {Acquire, 40, 55, Yes}}, 1, 2, 1},
 		"a release follows a refused one":   {[]trip{ballot, refused, {Release, 40, 55, No}}, 1, 2, 1},
-		"a vote was returned before":        {[]trip{returned, {Acquire, 30, 35, Yes}, release}, 1, 2, 0},
+		"a vote was returned before":        {[]trip{returned, next, release}, 1, 2, 0},
 		"the release is sent late":          {[]trip{ballot, {Release, 49, 69, Yes}}, 1, 2, 1},
 		"a renewal follows":                 {[]trip{ballot, {Renew, 35, 55, Yes}}, 1, 2, 1},
 		"another ballot follows":            {[]trip{ballot, again}, 1, 2, 1},
