@@ -115,6 +115,7 @@ func (s *fixture) acquire(id string, round int64, granted bool) protocol.Acquire
 	if err != nil || g.Granted != granted {
 		s.t.Fatalf("Acquire(%s) returned %+v, %v", id, g, err)
 	}
+	synctest.Wait() // a release would otherwise drop a ballot that is just being sent
 	return g
 }
 
@@ -185,7 +186,6 @@ func TestBallotIsNotSentAfterItsIDHasLeft(t *testing.T) {
 
 		// A ballot that has been sent goes on, and so loads the script for later ones.
 		s.acquire("sent", 0, true)
-		synctest.Wait()
 		s.release("sent")
 		s.expect(time.Second, "ballot ballot( release)+", "")
 	})
