@@ -10,9 +10,10 @@ type estimate struct {
 	base time.Duration // the least latency, or 0 if unknown
 
 	// others is the part of the latency that our requests do not cause. It is what a request took
-	// when few had been in flight for three periods, after a jump, or on a slow new master, and no
-	// more than any period's latency since. It may include the backlog of other lock clients, so it is
-	// halved while replies take twice as long. It is forgotten if it was only a pause.
+	// when few had been in flight for three periods, after a jump, or on a slow new master. It never
+	// exceeds the latency of a later period, or of a later reply after a dial. It may include the
+	// backlog of other lock clients, so it is halved while replies take twice as long. It is forgotten
+	// if it was only a pause.
 	others time.Duration
 
 	periods     [8]period // the current one first

@@ -31,7 +31,7 @@ const (
 // OnReadOnly is Resume for a request that a replica has rejected. If that ends a stall, the stall
 // was a failover, and the estimate is outdated until a reply that needed no dial has been timed. A
 // client that was behind keeps its limit, which was measured under load. Older requests may be
-// dialing too, which is no new stall. timeLeft is that of a recently queued call.
+// dialing too, which is no new stall. A recently queued call has timeLeft until its deadline.
 func (p *Pace) OnReadOnly(now time.Time, queued int, timeLeft time.Duration) {
 	if p.state == stalled {
 		timeLeft = min(max(timeLeft, rushedTime/maxRush), rushedTime)

@@ -165,8 +165,13 @@ func (p *Pace) stateAfterReply(queued int) state {
 	return p.state
 }
 
-// OnUntimedReply is OnReply for a reply whose latency says nothing about the server.
-func (p *Pace) OnUntimedReply(sent time.Time) { p.answered = sent }
+// OnReplyAfterDial replaces OnReply for a request that found no idle connection. Its reply is not
+// timed like the rest, because a dial may have delayed it. But it is an upper bound on others, and
+// after a pause that has left no connection idle, it may be the only sign that the pause is over.
+func (p *Pace) OnReplyAfterDial(now, sent time.Time) {
+	p.answered = sent
+	p.estimate.others = min(p.estimate.others, now.Sub(sent))
+}
 
 // Lift lifts the limit, because replies are slow for a reason that sending less cannot cure.
 func (p *Pace) Lift() { p.state = free }

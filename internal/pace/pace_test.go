@@ -131,7 +131,7 @@ func TestLimitAfterAFailover(t *testing.T) {
 	c.failOver()
 	expect("at first", time.Hour, 16)
 	expect("at first", ms, 0)
-	c.OnUntimedReply(c.now)
+	c.OnReplyAfterDial(c.now, c.now)
 	c.stall()
 	resume(1000)(c)
 	expect("after a dial and another stall", time.Hour, 16)
@@ -283,6 +283,22 @@ func TestLongPauseIsForgottenDespiteItsBacklog(t *testing.T) {
 	c.replies(1, 50, 500*ms)
 	if got := c.RoundTrip(c.now); got != ms {
 		t.Errorf("the round trip is %v, want 1ms", got)
+	}
+}
+
+// A pause may leave no connection idle, so that the next requests all have to dial. By the time
+// that one finds a connection, other clients have built a backlog.
+func TestReplyAfterADialIsAnUpperBound(t *testing.T) {
+	for took, want := range map[time.Duration]time.Duration{
+		350 * ms:    350 * ms,
+		time.Second: 700 * ms, // a slow dial says nothing
+	} {
+		c := newClient()
+		c.replies(2, 1, 700*ms)
+		c.OnReplyAfterDial(c.now.Add(took), c.now)
+		if got := c.estimate.others; got != want {
+			t.Errorf("after a dial and a reply in %v, others is %v, want %v", took, got, want)
+		}
 	}
 }
 
