@@ -97,13 +97,13 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 }
 
 // extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes
-// several turns of its event loop. A smaller others may well be the backlog of other lock clients,
-// and must not excuse ours.
+// several turns of its event loop. It adds only one turn, because others may still be a pause. A
+// smaller others may well be the backlog of other lock clients, and must not excuse ours.
 func (e *estimate) extraDelay() time.Duration {
 	if e.lasting() <= verySlow {
 		return 0
 	}
-	return 2 * e.lasting()
+	return e.lasting()
 }
 
 // ownPart scales d by the share of the recent latency that our requests have caused.

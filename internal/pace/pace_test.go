@@ -314,7 +314,7 @@ func TestQuickerReplyIsNotTheEndOfAPause(t *testing.T) {
 
 // One slow period does not yet allow a longer backlog.
 func TestOnlyALastingDelayAllowsMore(t *testing.T) {
-	for rounds, want := range map[int]time.Duration{1: 900 * ms, 2: 2300 * ms} {
+	for rounds, want := range map[int]time.Duration{1: 900 * ms, 2: 1600 * ms} {
 		c := newClient()
 		c.replies(rounds, 1, 700*ms)
 		if got := c.estimate.allowedDelay(time.Hour); got != want {
@@ -325,7 +325,7 @@ func TestOnlyALastingDelayAllowsMore(t *testing.T) {
 
 // In an overload, others includes some of the other clients' backlog.
 func TestOnlyAVerySlowServerAllowsMore(t *testing.T) {
-	allowed := map[time.Duration]time.Duration{500 * ms: 900 * ms, 600 * ms: 2100 * ms}
+	allowed := map[time.Duration]time.Duration{500 * ms: 900 * ms, 600 * ms: 1500 * ms}
 	for others, want := range allowed {
 		c := newClient()
 		c.replies(2, 1, others)
