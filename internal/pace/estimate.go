@@ -16,6 +16,9 @@ type estimate struct {
 	// if it was only a pause.
 	others time.Duration
 
+	wasQuiet bool // few requests were in flight when others was last set
+	backlog  int  // how many were queued or in flight at the last reply
+
 	periods     [8]period // the current one first
 	periodStart time.Time
 	periodSize  int // how many requests were in flight then
@@ -59,7 +62,8 @@ func (e *estimate) latency() time.Duration {
 	return min(e.periods[0].latency(), e.periods[1].latency())
 }
 
-// lasting returns the part of others that two periods have had, so that it was not just a pause.
+// lasting returns the part of others that two periods have had. A pause alone makes only one period
+// slow, but the backlog that it leaves can do the same to the next.
 func (e *estimate) lasting() time.Duration { return min(e.others, e.latency()) }
 
 func slowBeyond(roundTrip time.Duration) time.Duration { return roundTrip*5/4 + Slack }
@@ -79,8 +83,26 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 	}
 	isQuiet := sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight()
 	if isQuiet || e.isJump(sample) || e.isSlowMaster(sample) {
-		e.others = sample.latency()
+		e.others, e.wasQuiet = sample.latency(), isQuiet
 	}
+}
+
+// isSwamped reports whether the client has so many requests that they could explain any latency,
+// and nothing shows that the server would be slow without them. A jump does not: a server that is
+// suddenly throttled has one too, but then its latency follows the backlog instead of staying level.
+func (e *estimate) isSwamped() bool {
+	isLevel := isNear(e.periods[0].latency(), e.periods[1].latency()) &&
+		e.recent().latency() <= slowBeyond(e.others)
+	isSlowAnyway := e.others > e.slowAfter() && (e.wasQuiet || isLevel)
+	return e.backlog > largeBacklog && !isSlowAnyway
+}
+
+// excused returns the part of the latency that the limit does not blame on our requests.
+func (e *estimate) excused() time.Duration {
+	if e.isSwamped() {
+		return e.base
+	}
+	return e.others
 }
 
 // isJump reports whether sample took very long under a load that has just had prompt replies. A

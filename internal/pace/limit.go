@@ -66,10 +66,10 @@ func (p *Pace) RepliesWithin(d time.Duration) bool { return p.Latency() < d }
 // fits reports whether n requests in flight leave enough time for one more. In doubt it is sent, so
 // the cost is usually the lowest of the last periods.
 func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
-	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.others
+	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.excused()
 	cost := e.lowestCost()
 	switch now, last := e.periods[0], e.periods[1]; {
-	case max(now.latency(), last.latency())-e.others > waryDelay+e.extraDelay():
+	case max(now.latency(), last.latency())-e.excused() > waryDelay+e.extraDelay():
 		cost = max(now.cost(), last.cost()) // replies lag behind a backlog that may still be growing
 	case own > allowed*5/4 || kind == Ballot: // the lowest was too hopeful, or is too risky
 		cost = e.recent().cost()
@@ -86,7 +86,7 @@ func (e *estimate) probes(n int) bool {
 
 // allowedDelay returns how much our requests may add to the latency of one with timeLeft.
 func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
-	allowed := max(Slack, min((timeLeft-e.others)/2, e.delayCap()+e.extraDelay()))
+	allowed := max(Slack, min((timeLeft-e.excused())/2, e.delayCap()+e.extraDelay()))
 
 	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
 	// rises however tight the deadline.
@@ -97,10 +97,10 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 }
 
 // extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes
-// several turns of its event loop. It adds only one turn, because others may still be a pause. A
-// smaller others may well be the backlog of other lock clients, and must not excuse ours.
+// several turns of its event loop. It adds only one, because lasting can be wrong. A smaller others
+// may well be the backlog of other lock clients, and must not excuse ours.
 func (e *estimate) extraDelay() time.Duration {
-	if e.lasting() <= verySlow {
+	if e.lasting() <= verySlow || e.isSwamped() {
 		return 0
 	}
 	return e.lasting()
@@ -108,7 +108,7 @@ func (e *estimate) extraDelay() time.Duration {
 
 // ownPart scales d by the share of the recent latency that our requests have caused.
 func (e *estimate) ownPart(d time.Duration) time.Duration {
-	others := e.others
+	others := e.excused()
 	if others <= e.slowAfter() {
 		// Even a few lock requests can cause that much. If all clients discounted it after a backlog
 		// has drained, they would build the next one together.

@@ -13,6 +13,9 @@
 // our requests may use half of the time that others leaves a caller: see limit.go. failover.go has
 // the rules for a new master.
 //
+// A client with a large backlog is swamped, unless it has good evidence for others. It then takes
+// the blame for all of the latency, because a mistake would hold up the program's own commands.
+//
 // A holder's requests are neither held back nor counted: their number follows that of the grants.
 //
 // # States
@@ -63,6 +66,9 @@ const (
 	// this size is a pause, or a lasting delay.
 	minJump = 400 * time.Millisecond
 
+	// largeBacklog requests take a second if the server is throttled to 2 ms for each.
+	largeBacklog = 512
+
 	// stalledRequests may be in flight during a stall. If more wait at its end, they have piled up.
 	stalledRequests = 4
 
@@ -101,6 +107,9 @@ func (p *Pace) IsBehind() bool { return p.state == behind || p.state == stalledB
 // IsStalled reports whether replies have stopped.
 func (p *Pace) IsStalled() bool { return p.state == stalled || p.state == stalledBehind }
 
+// IsSwamped reports whether the server is behind, and the client's own backlog is the likely cause.
+func (p *Pace) IsSwamped() bool { return p.IsBehind() && p.estimate.isSwamped() }
+
 // Base returns the least latency so far, or 0 if there has been no reply.
 func (p *Pace) Base() time.Duration { return p.estimate.base }
 
@@ -124,21 +133,34 @@ func (p *Pace) RoundTrip(now time.Time) time.Duration {
 
 // A Reply describes the answer to some requests that were sent together.
 type Reply struct {
-	Sent     time.Time
-	Requests int // at least 1
-	Load     int // InFlight when they were sent, which included them
-	Queued   int // how many others wait in the process now
+	Sent      time.Time
+	Requests  int // at least 1
+	Load      int // InFlight when they were sent, which included them
+	Overtaken int // how many of those are still in flight
+	Queued    int // how many others wait in the process now
+}
+
+// load returns how many requests count as the cause of r's latency. Redis takes turns among its
+// connections, so a small batch overtakes the large ones of a large backlog. If those counted,
+// requests would seem cheap just when there are too many. Nor must the client then seem quiet.
+func (r Reply) load(backlog int) int {
+	if backlog <= largeBacklog {
+		return r.Load
+	}
+	return max(r.Load-r.Overtaken, min(r.Load, fewRequests+1))
 }
 
 // OnReply records r. The caller has called [Pace.Resume] for it.
 func (p *Pace) OnReply(now time.Time, r Reply) {
 	e := &p.estimate
 	waited := time.Duration(r.Requests) * max(now.Sub(r.Sent), 1)
-	sample := period{requests: r.Requests, waited: waited, load: r.Requests * r.Load}
+	backlog := p.InFlight + r.Queued
+	sample := period{requests: r.Requests, waited: waited, load: r.Requests * r.load(backlog)}
 	if e.base == 0 || e.periodStart.After(now) { // as in a later synctest bubble
 		*p = Pace{InFlight: p.InFlight, estimate: firstEstimate(sample)}
 	}
 	p.answered = r.Sent
+	e.backlog = backlog
 	e.add(now, sample, p.InFlight)
 	if p.outdated {
 		p.outdated = false
