@@ -36,7 +36,7 @@ func TestJudge(t *testing.T) {
 	type cell = conditions.Cell
 	others := []result{
 		{name: "quick", Cell: cell{Served: 30, Median: 10 * ms, FailedGets: 5}},
-		{name: "release", Cell: cell{Served: 90, Median: 100 * ms}},
+		{name: "release", Cell: cell{Served: 90, Median: 100 * ms, GetTime: 800 * ms}},
 		{name: "collapsed", Cell: cell{FailedGets: 24, Recovery: 6 * time.Second}},
 		{name: plain, Cell: cell{Served: 100, Median: ms, FailedGets: 50}},
 		{name: none, Cell: cell{Served: 100}},
@@ -52,7 +52,10 @@ func TestJudge(t *testing.T) {
 		{keepUp, cell{Served: 90, Median: 211 * ms}, []string{"waits 211 ms, and release 100 ms"}},
 		{stayBusy, cell{Served: 80, Median: time.Second}, nil},
 		{stayBusy, cell{Served: 79}, []string{"serves 79% of the calls, of a capacity of 100%"}},
-		{recovers, cell{}, nil},
+		{recovers, cell{GetTime: 1190 * ms}, nil},
+		{recovers, cell{GetTime: 1210 * ms}, []string{
+			"slows the program's commands to 1210 ms, and release to 800 ms",
+		}},
 		{recovers, cell{LostLeases: 1, Overruns: 2, FailedGets: 9, Recovery: 3100 * ms}, []string{
 			"loses 1 leases", "2 calls ignore their deadline", "takes 3.1 s to recover",
 			"fails 9 of the program's commands, of 8 allowed",
@@ -68,12 +71,13 @@ func TestJudge(t *testing.T) {
 // A good run does not make up for a lost lease.
 func TestCombine(t *testing.T) {
 	got := combine(checkout, []conditions.Cell{
-		{Served: 90, Median: 10, P99: 20, FailedGets: 8},
+		{Served: 90, Median: 10, P99: 20, GetTime: 60, FailedGets: 8},
 		{Served: 60, Median: 30, P99: 40},
 		{LostLeases: 1, Overruns: 2, Recovery: 3},
 	})
 	want := conditions.Cell{
-		Served: 50, Median: 20, P99: 30, FailedGets: 8, LostLeases: 1, Overruns: 2, Recovery: 3,
+		Served: 50, Median: 20, P99: 30, GetTime: 20,
+		FailedGets: 8, LostLeases: 1, Overruns: 2, Recovery: 3,
 	}
 	if got.Cell != want {
 		t.Errorf("got %#v, want %#v", got.Cell, want)

@@ -109,7 +109,8 @@ func (r *rowRun) report(out io.Writer) (ok bool) {
 	for _, result := range r.results() {
 		switch {
 		case result.name == none:
-			fmt.Fprintf(out, "\t%-10s gets=%d\n", none, result.FailedGets)
+			fmt.Fprintf(out, "\t%-10s get=%d failed=%d\n",
+				none, result.GetTime.Milliseconds(), result.FailedGets)
 		case result.worst < result.Served-shareSlack:
 			fmt.Fprintf(out, "\t%-10s %v worst=%.1f%%\n", result.name, result.Cell, result.worst)
 		default:

@@ -27,6 +27,11 @@ const (
 	// locks. A release can do better than that, because its dials fill the pool.
 	getSlack = 3
 
+	// Locks may slow the program's commands to serve more calls. But beyond slowGet, those may take
+	// only getFactor times as long as with the release that serves the most.
+	slowGet   = time.Second
+	getFactor = 1.5
+
 	// A release that does not recover fails most commands, and would excuse any number. So its count
 	// is divided by this.
 	collapseDivisor = 8
@@ -48,6 +53,7 @@ func combine(name string, cells []conditions.Cell) result {
 		all.worst = min(all.worst, c.Served)
 		all.Median += c.Median
 		all.P99 += c.P99
+		all.GetTime += c.GetTime / time.Duration(len(cells))
 		all.FailedGets = max(all.FailedGets, c.FailedGets)
 		all.LostLeases = max(all.LostLeases, c.LostLeases)
 		all.Overruns = max(all.Overruns, c.Overruns)
@@ -79,6 +85,11 @@ func judge(r conditions.Row, c result, others []result) (faults []string) {
 	steady := steadiest(others)
 	if bestRelease.name != "" && c.FailedGets > mostGets+getSlack {
 		fault("fails %d of the program's commands, of %d allowed", c.FailedGets, mostGets+getSlack)
+	}
+	if bestRelease.name != "" && c.GetTime > slowGet &&
+		c.GetTime.Seconds() > getFactor*bestRelease.GetTime.Seconds() {
+		fault("slows the program's commands to %d ms, and %s to %d ms",
+			c.GetTime.Milliseconds(), bestRelease.name, bestRelease.GetTime.Milliseconds())
 	}
 	switch {
 	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():

@@ -357,6 +357,48 @@ func TestJumpOfABusyClient(t *testing.T) {
 	}
 }
 
+// The server has become slow at once, under a steady load.
+func TestWhenAClientIsSwamped(t *testing.T) {
+	for name, test := range map[string]struct {
+		load, queued int
+		next         time.Duration // the latency after one of 600 ms
+		want         bool
+	}{
+		"the latency rises":    {10, largeBacklog, 900 * ms, true},
+		"it stays level":       {10, largeBacklog, 620 * ms, false},
+		"the backlog is small": {10, largeBacklog - 10, 900 * ms, false},
+		"the client was quiet": {1, largeBacklog, 900 * ms, false},
+	} {
+		c := &client{now: time.Unix(0, 0)}
+		c.replies(10, test.load, 30*ms)
+		c.replies(3, test.load, 600*ms)
+		sent := c.now
+		c.now, c.InFlight = sent.Add(test.next), 10
+		c.OnReply(c.now, Reply{Sent: sent, Requests: 10, Load: 10, Queued: test.queued})
+		want := 600 * ms
+		if test.want {
+			want = 30 * ms
+		}
+		if got := c.estimate.excused(); got != want {
+			t.Errorf("%s: %v are excused, want %v", name, got, want)
+		}
+	}
+}
+
+func TestLoadOfAReplyThatHasOvertakenOthers(t *testing.T) {
+	for _, test := range []struct{ load, overtaken, backlog, want int }{
+		{300, 280, largeBacklog, 300},
+		{300, 280, largeBacklog + 1, 20},
+		{300, 299, largeBacklog + 1, fewRequests + 1},
+		{1, 0, largeBacklog + 1, 1},
+	} {
+		r := Reply{Requests: 1, Load: test.load, Overtaken: test.overtaken}
+		if got := r.load(test.backlog); got != test.want {
+			t.Errorf("%+v: got %d", test, got)
+		}
+	}
+}
+
 // A backlog has drained, and all clients have few requests in flight. Each of ours costs 10 ms.
 func TestLimitAfterABacklog(t *testing.T) {
 	const queued = 100

@@ -12,6 +12,7 @@ type Cell struct {
 	Calls       int
 	Served      float64       // the percentage that had the lock before its deadline
 	Median, P99 time.Duration // of the waits of those
+	GetTime     time.Duration // the mean for the program's own commands, whether or not they failed
 
 	// Of the whole run.
 	Overruns   int           // failed calls that returned over a second after their deadline
@@ -20,9 +21,10 @@ type Cell struct {
 	Recovery   time.Duration // from the end of the trouble until the last call began that failed
 }
 
-// String returns the share and the waits in ms, and whatever else is not 0.
+// String returns the share, the waits and GetTime in ms, and whatever else is not 0.
 func (c Cell) String() string {
-	s := fmt.Sprintf("%.1f%% %d/%d", c.Served, c.Median.Milliseconds(), c.P99.Milliseconds())
+	s := fmt.Sprintf("%.1f%% %d/%d get=%d",
+		c.Served, c.Median.Milliseconds(), c.P99.Milliseconds(), c.GetTime.Milliseconds())
 	add := func(name string, n int) {
 		if n > 0 {
 			s += fmt.Sprintf(" %s=%d", name, n)
@@ -30,7 +32,7 @@ func (c Cell) String() string {
 	}
 	add("lost", c.LostLeases)
 	add("overruns", c.Overruns)
-	add("gets", c.FailedGets)
+	add("failed", c.FailedGets)
 	if c.Recovery > 0 {
 		s += fmt.Sprintf(" recovery=%.1fs", c.Recovery.Seconds())
 	}
@@ -56,7 +58,9 @@ func (c *call) overran(deadline time.Duration) bool {
 func (w *world) score(begin, end time.Time) Cell {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	cell := Cell{FailedGets: int(w.failedGets.Load())}
+	cell := Cell{
+		FailedGets: int(w.failedGets.Load()), GetTime: w.getTime / time.Duration(max(w.gets, 1)),
+	}
 	var waits []time.Duration
 	for _, c := range w.calls {
 		if c.overran(w.Deadline) {

@@ -17,8 +17,9 @@ type bound struct {
 	row    string
 	served float64
 	median time.Duration
+	get    time.Duration // of the program's commands, or 0 for no bound
 	long   bool
-	runs   int // served is the mean of this many, if the order of goroutines changes it much
+	runs   int // served and get are means of this many, if the order of goroutines matters
 }
 
 func (b bound) check(t *testing.T) {
@@ -31,19 +32,25 @@ func (b bound) check(t *testing.T) {
 	}
 	runs := max(b.runs, 1)
 	var served float64
+	var get time.Duration
 	for range runs {
-		served += b.run(t, Table[i])
+		c := b.run(t, Table[i])
+		served += c.Served
+		get += c.GetTime
 	}
 	if mean := served / float64(runs); mean < b.served {
 		t.Errorf("%.1f%% of the calls were served, want %v%%", mean, b.served)
 	}
+	if mean := get / time.Duration(runs); b.get > 0 && mean > b.get {
+		t.Errorf("the program's commands took %v, want %v", mean, b.get)
+	}
 }
 
-// run returns the share of r's calls that are served in one run, and checks the other bounds.
-func (b bound) run(t *testing.T, r Row) (served float64) {
+// run runs r once, and checks the bounds that must hold in every run.
+func (b bound) run(t *testing.T, r Row) (c Cell) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		c, _ := Run(t, s, r, Warlock, 1)
+		c, _ = Run(t, s, r, Warlock, 1)
 		t.Log(c)
 		if c.Median > b.median {
 			t.Errorf("want a median wait of %v", b.median)
@@ -51,9 +58,8 @@ func (b bound) run(t *testing.T, r Row) (served float64) {
 		if c.LostLeases > 0 || c.Overruns > 0 || c.Recovery > 3*time.Second {
 			t.Error("want no lost lease, no overrun, and recovery within 3 s")
 		}
-		served = c.Served
 	})
-	return served
+	return c
 }
 
 func checkAll(t *testing.T, bounds ...bound) {
@@ -120,6 +126,15 @@ func TestPromiseAnOverloadedRedisStaysBusy(t *testing.T) {
 		bound{row: "3 times the calls for 15s: " + load, served: 39, median: second, long: true},
 		bound{row: "a pause of 3s: " + load, median: second, long: true},
 	)
+}
+
+// The server has time for 24% of the calls, and each process has thousands waiting.
+func TestPromiseALargeBacklogDoesNotHoldUpTheProgram(t *testing.T) {
+	checkAll(t, bound{
+		row: "6 times the calls for 15s: " +
+			"Keyed 500/s, deadline 5s, 3 processes, pool 10, 10ms away, script 700µs",
+		served: 19, median: 2 * second, get: 650 * ms, long: true, runs: 4,
+	})
 }
 
 func TestRowsHaveUniqueNames(t *testing.T) {

@@ -52,9 +52,11 @@ type world struct {
 	failedGets atomic.Int64
 	running    sync.WaitGroup
 
-	mu     sync.Mutex // guards the following, and the calls' fields
-	random *rand.Rand // for the condition
-	calls  []*call
+	mu      sync.Mutex // guards the following, and the calls' fields
+	random  *rand.Rand // for the condition
+	calls   []*call
+	gets    int           // that began during the trouble
+	getTime time.Duration // of all those
 }
 
 // A process is a client and its locks.
@@ -218,8 +220,12 @@ func (w *world) sendGets(client *redis.Client, end time.Time) {
 		w.running.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), getTimeout)
 			defer cancel()
+			began, counts := time.Now(), w.isTroubled()
 			if err := client.Get(ctx, "cached").Err(); err != redis.Nil || ctx.Err() != nil {
 				w.failedGets.Add(1)
+			}
+			if counts {
+				w.locked(func() { w.gets, w.getTime = w.gets+1, w.getTime+time.Since(began) })
 			}
 		})
 	}

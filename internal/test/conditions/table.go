@@ -130,6 +130,12 @@ func tightRows() []Row {
 // heavy keeps the server 70% busy.
 var heavy = Load{Rate: 175, Deadline: second, Processes: 4, PoolSize: 20, ScriptTime: 2 * ms}
 
+// batched has batches that take Redis several reads, and a pool that the program nearly needs.
+var batched = Load{
+	Rate: 500, Deadline: 5 * second, Processes: 3, PoolSize: 10, RoundTrip: 10 * ms,
+	ScriptTime: 700 * time.Microsecond,
+}
+
 // overloadRows have a server that lacks the time for all calls.
 func overloadRows() (rows []Row) {
 	add := func(c Condition, goal Goal, change func(*Load)) {
@@ -161,6 +167,11 @@ func overloadRows() (rows []Row) {
 	})
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: 5 * second, TTL: 5 * second} })
+	add(overload(6), StayBusy, func(l *Load) { *l = batched })
+	add(throttled(1500*time.Microsecond), StayBusy, func(l *Load) {
+		*l = batched
+		l.Rate, l.ScriptTime = 1500, 0
+	})
 	add(pause(3*second), Recover, func(*Load) {})
 	return rows
 }
