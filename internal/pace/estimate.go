@@ -16,8 +16,12 @@ type estimate struct {
 	// if it was only a pause.
 	others time.Duration
 
-	wasQuiet bool // few requests were in flight when others was last set
-	backlog  int  // how many were queued or in flight at the last reply
+	// isConfirmed says that others was measured with few requests in flight, or that the latency has
+	// since been level near it. A jump alone proves little, because a server that is suddenly
+	// throttled has one too. But then the latency rises with the backlog.
+	isConfirmed bool
+
+	backlog int // how many requests were queued or in flight at the last reply
 
 	periods     [8]period // the current one first
 	periodStart time.Time
@@ -83,23 +87,28 @@ func (e *estimate) add(now time.Time, sample period, inFlight int) {
 	}
 	isQuiet := sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight()
 	if isQuiet || e.isJump(sample) || e.isSlowMaster(sample) {
-		e.others, e.wasQuiet = sample.latency(), isQuiet
+		e.others, e.isConfirmed = sample.latency(), isQuiet
+	}
+	if e.others > e.slowAfter() && e.isLevelNearOthers() {
+		e.isConfirmed = true
 	}
 }
 
-// isSwamped reports whether the client has so many requests that they could explain any latency,
-// and nothing shows that the server would be slow without them. A jump does not: a server that is
-// suddenly throttled has one too, but then its latency follows the backlog instead of staying level.
-func (e *estimate) isSwamped() bool {
-	isLevel := isNear(e.periods[0].latency(), e.periods[1].latency()) &&
+func (e *estimate) isLevelNearOthers() bool {
+	return isNear(e.periods[0].latency(), e.periods[1].latency()) &&
 		e.recent().latency() <= slowBeyond(e.others)
-	isSlowAnyway := e.others > e.slowAfter() && (e.wasQuiet || isLevel)
+}
+
+// blamesBacklog reports whether the client has so many requests that they could explain any
+// latency, and nothing has confirmed that the server would be slow without them.
+func (e *estimate) blamesBacklog() bool {
+	isSlowAnyway := e.isConfirmed && e.others > e.slowAfter()
 	return e.backlog > largeBacklog && !isSlowAnyway
 }
 
 // excused returns the part of the latency that the limit does not blame on our requests.
 func (e *estimate) excused() time.Duration {
-	if e.isSwamped() {
+	if e.blamesBacklog() {
 		return e.base
 	}
 	return e.others
@@ -138,6 +147,7 @@ func (e *estimate) closePeriod() {
 	e.others = min(e.others, last)
 	if e.others > e.slowAfter() && e.latency() > 2*e.others {
 		e.others /= 2
+		e.isConfirmed = false
 	}
 	e.steadyFor = min(e.steadyFor+1, probePeriods)
 	if !isNear(last, e.steady) {

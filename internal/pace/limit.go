@@ -97,10 +97,10 @@ func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 }
 
 // extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes
-// several turns of its event loop. It adds only one, because lasting can be wrong. A smaller others
-// may well be the backlog of other lock clients, and must not excuse ours.
+// several turns of its event loop. It adds only one turn, because lasting may still come from a
+// pause. A smaller others may well be the backlog of other lock clients, and must not excuse ours.
 func (e *estimate) extraDelay() time.Duration {
-	if e.lasting() <= verySlow || e.isSwamped() {
+	if e.lasting() <= verySlow || e.blamesBacklog() {
 		return 0
 	}
 	return e.lasting()

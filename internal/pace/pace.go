@@ -13,8 +13,9 @@
 // our requests may use half of the time that others leaves a caller: see limit.go. failover.go has
 // the rules for a new master.
 //
-// A client with a large backlog is swamped, unless it has good evidence for others. It then takes
-// the blame for all of the latency, because a mistake would hold up the program's own commands.
+// While the server is behind, a client with a large backlog trusts others only once it is
+// confirmed. Until then it takes the blame for all of the latency, because the opposite mistake
+// would hold up the program's own commands.
 //
 // A holder's requests are neither held back nor counted: their number follows that of the grants.
 //
@@ -107,8 +108,10 @@ func (p *Pace) IsBehind() bool { return p.state == behind || p.state == stalledB
 // IsStalled reports whether replies have stopped.
 func (p *Pace) IsStalled() bool { return p.state == stalled || p.state == stalledBehind }
 
-// IsSwamped reports whether the server is behind, and the client's own backlog is the likely cause.
-func (p *Pace) IsSwamped() bool { return p.IsBehind() && p.estimate.isSwamped() }
+// IsSwamped reports whether the server is far behind, and the client blames its own large backlog.
+func (p *Pace) IsSwamped() bool {
+	return p.IsBehind() && p.Latency() > waryDelay && p.estimate.blamesBacklog()
+}
 
 // Base returns the least latency so far, or 0 if there has been no reply.
 func (p *Pace) Base() time.Duration { return p.estimate.base }
@@ -142,7 +145,8 @@ type Reply struct {
 
 // load returns how many requests count as the cause of r's latency. Redis takes turns among its
 // connections, so a small batch overtakes the large ones of a large backlog. If those counted,
-// requests would seem cheap just when there are too many. Nor must the client then seem quiet.
+// requests would seem cheap just when there are too many. The result stays above fewRequests, so
+// that overtaking does not make the client seem quiet.
 func (r Reply) load(backlog int) int {
 	if backlog <= largeBacklog {
 		return r.Load

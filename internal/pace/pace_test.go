@@ -357,30 +357,34 @@ func TestJumpOfABusyClient(t *testing.T) {
 	}
 }
 
-// The server has become slow at once, under a steady load.
-func TestWhenAClientIsSwamped(t *testing.T) {
+// The server has become slow at once, under a steady load. The first slow reply takes 600 ms.
+func TestWhatALargeBacklogExcuses(t *testing.T) {
+	type latencies []time.Duration
+	const base, large = 30 * ms, largeBacklog
 	for name, test := range map[string]struct {
 		load, queued int
-		next         time.Duration // the latency after one of 600 ms
-		want         bool
+		later        latencies
+		want         time.Duration
 	}{
-		"the latency rises":    {10, largeBacklog, 900 * ms, true},
-		"it stays level":       {10, largeBacklog, 620 * ms, false},
-		"the backlog is small": {10, largeBacklog - 10, 900 * ms, false},
-		"the client was quiet": {1, largeBacklog, 900 * ms, false},
+		"the latency rises":    {10, large, latencies{900 * ms}, base},
+		"the backlog is small": {10, large - 10, latencies{900 * ms}, 900 * ms},
+		"the client was quiet": {1, large, latencies{900 * ms}, 600 * ms},
+		"it stays level":       {10, large, latencies{620 * ms}, 620 * ms},
+		"it varies after that": {10, large, latencies{600 * ms, 600 * ms, 900 * ms}, 600 * ms},
+		"it doubles after that": {
+			10, large, latencies{600 * ms, 600 * ms, 1300 * ms, 1300 * ms, 1300 * ms}, base,
+		},
 	} {
 		c := &client{now: time.Unix(0, 0)}
-		c.replies(10, test.load, 30*ms)
-		c.replies(3, test.load, 600*ms)
-		sent := c.now
-		c.now, c.InFlight = sent.Add(test.next), 10
-		c.OnReply(c.now, Reply{Sent: sent, Requests: 10, Load: 10, Queued: test.queued})
-		want := 600 * ms
-		if test.want {
-			want = 30 * ms
+		c.replies(10, test.load, base)
+		c.replies(1, test.load, 600*ms)
+		for _, latency := range test.later {
+			sent := c.now
+			c.now, c.InFlight = sent.Add(latency), 10
+			c.OnReply(c.now, Reply{Sent: sent, Requests: 10, Load: 10, Queued: test.queued})
 		}
-		if got := c.estimate.excused(); got != want {
-			t.Errorf("%s: %v are excused, want %v", name, got, want)
+		if got := c.estimate.excused(); got != test.want {
+			t.Errorf("%s: %v are excused, want %v", name, got, test.want)
 		}
 	}
 }
