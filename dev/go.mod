@@ -16,7 +16,7 @@ require (
 	github.com/redis/rueidis v1.0.80
 	github.com/robfig/cron/v3 v3.0.1
 	github.com/tus/tusd/v2 v2.10.1
-	github.com/warlock-go/warlock v0.0.0-20270105023053-9a2ab6006c62
+	github.com/warlock-go/warlock v0.0.0-20270105090437-742a7c46755d
 	go.uber.org/zap v1.28.0
 	golang.org/x/exp v0.0.0-20261109185158-a52e3aef5920
 )
