@@ -67,6 +67,10 @@ func (p *Pace) RepliesWithin(d time.Duration) bool { return p.Latency() < d }
 // the cost is usually the lowest of the last periods.
 func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
 	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.excused()
+	if kind == Ballot && e.latency() <= slowBeyond(e.excused()) {
+		// It has only a second, and is soon lost if the limit must first see a steady latency.
+		allowed = max(allowed, risingDelay(e.excused()))
+	}
 	cost := e.lowestCost()
 	switch now, last := e.periods[0], e.periods[1]; {
 	case max(now.latency(), last.latency())-e.excused() > waryDelay+e.extraDelay():
@@ -87,14 +91,15 @@ func (e *estimate) probes(n int) bool {
 // allowedDelay returns how much our requests may add to the latency of one with timeLeft.
 func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
 	allowed := max(Slack, min((timeLeft-e.excused())/2, e.delayCap()+e.extraDelay()))
-
-	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
-	// rises however tight the deadline.
 	if e.isSteady() && (e.steady-e.others).Abs() <= e.others/16 {
-		return max(allowed, e.others*3/4)
+		return max(allowed, risingDelay(e.others))
 	}
 	return allowed
 }
+
+// risingDelay returns what is allowed while others explains the latency. That is more than
+// leastOwnShare of it, so the limit rises however tight the deadline.
+func risingDelay(others time.Duration) time.Duration { return others * 3 / 4 }
 
 // extraDelay returns what a very slow server adds to maxOwnDelay and waryDelay: a large batch takes
 // several turns of its event loop. It adds only one turn, because lasting may still come from a

@@ -106,6 +106,24 @@ func TestLimitFollowsTheCallersTime(t *testing.T) {
 	}
 }
 
+// A sudden delay leaves a ballot little of its second. The limit still rises quickly, but not
+// once the latency has risen with it.
+func TestLimitForBallotsRisesAfterAJump(t *testing.T) {
+	c := newClient()
+	c.replies(10, 50, ms)
+	c.stall()
+	resume(50)(c)
+	c.replies(1, 50, 600*ms)
+	c.replies(1, 100, 600*ms)
+	if !c.Admits(Ballot, time.Second, 200) {
+		t.Error("200 ballots are too many, although 50 and 100 took equally long")
+	}
+	c.replies(2, 200, 900*ms)
+	if c.Admits(Ballot, time.Second, 200) {
+		t.Error("more than 200 ballots are admitted, although those took longer")
+	}
+}
+
 func TestFewRequestsGoDuringAStall(t *testing.T) {
 	c := newClient()
 	c.stall()
