@@ -42,7 +42,8 @@ const (
 
 // A silence is what a node knows about whether its connections are silent.
 type silence struct {
-	checkedAt time.Time // when the last check began
+	checkedAt time.Time // when the last check began, apart from those with a head start
+	aheadAt   time.Time // when the last of those began
 	sweptAt   time.Time // when the last sweep began
 
 	failedSent, failedAt time.Time // see suspectLocked
@@ -80,7 +81,7 @@ func (n *node) watchLocked() (next time.Duration) {
 		switch left := f.untilOverdueLocked(); {
 		case f.lost || n.server == nil:
 		case left > 0:
-			next = min(next, left)
+			next = min(next, left, n.checkAheadLocked(f, left))
 		case f.sent.Before(n.sweeps[driver.Silent].cleanAt) || n.client.ServerOf(f.key()) != n.server:
 			again = append(again, f.loseLocked()...)
 		default:
@@ -119,6 +120,25 @@ func (n *node) checkIfDueLocked(f *flight) (next time.Duration) {
 	n.silence.checkedAt = time.Now()
 	go n.check(driver.Probe{Server: n.server, Symptom: driver.Silent, Key: f.key()}, time.Now())
 	return interval
+}
+
+// checkAheadLocked gives a check of a distant server a head start on f, which is overdue after
+// left. Otherwise the program would take silent connections for as long as the check's dial takes.
+// The usual check still follows, so this never delays a sweep. It returns when to look again.
+func (n *node) checkAheadLocked(f *flight, left time.Duration) (next time.Duration) {
+	p := &f.queue.pace
+	headStart := probeRoundTrips * p.Base()
+	if headStart < minCheckInterval || p.IsSlow() || f.found != idleConn {
+		return left
+	}
+	if wait := max(left-headStart, headStart-time.Since(f.sent)); wait > 0 {
+		return wait
+	}
+	if time.Since(n.silence.aheadAt).Abs() >= maxCheckInterval {
+		n.silence.aheadAt = time.Now()
+		go n.check(driver.Probe{Server: n.server, Symptom: driver.Silent, Key: f.key()}, time.Now())
+	}
+	return left
 }
 
 // check performs the check that began at started.

@@ -145,6 +145,27 @@ func TestOnlySilentConnectionsAreClosed(t *testing.T) {
 	})
 }
 
+// Until the sweep, each of the program's commands takes a silent connection. A check needs several
+// round trips, so most of them pass before the request is overdue.
+func TestDistantPoolIsSweptSoon(t *testing.T) {
+	const roundTrip, overdue = 50 * time.Millisecond, 500 * time.Millisecond
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(roundTrip / 2)
+		s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+		client := s.Client(manyConnections)
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		fillPools(t, client, stalePool)
+		s.Link.Silence()
+		time.AfterFunc(overdue+4*roundTrip, func() {
+			if idle := client.PoolStats().IdleConns; idle > 0 {
+				t.Errorf("%d silent connections are still idle", idle)
+			}
+		})
+		locktest.LockOnce(t, m)
+	})
+}
+
 // While a replica is down, each WAIT blocks a connection. They all fit into the pool for pipelines.
 func TestDeadReplicaBlocksFewConnections(t *testing.T) {
 	opts := []warlock.Option{warlock.WithReplicas(1), silently}
