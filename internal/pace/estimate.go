@@ -114,6 +114,13 @@ func (e *estimate) excused() time.Duration {
 	return e.others
 }
 
+// isMerelyDelayed reports whether a long delay is excused, and neither of the last two periods has
+// taken much longer.
+func (e *estimate) isMerelyDelayed() bool {
+	slower := max(e.periods[0].latency(), e.periods[1].latency())
+	return e.excused() >= e.base+minJump && slower <= slowBeyond(e.excused())
+}
+
 // isJump reports whether sample took very long under a load that has just had prompt replies. A
 // busy or distant client never has few requests in flight, so it learns others only this way.
 func (e *estimate) isJump(sample period) bool {
