@@ -12,7 +12,7 @@ import (
 // paused. So a node first checks whether a new connection runs a script while the flight still has
 // no reply. Only then is the pool swept, and the flight lost.
 
-// defaultOverdueAfter is how long a reply may take before the pool is checked.
+// defaultOverdueAfter is how long a reply may take before it is overdue.
 const defaultOverdueAfter = 500 * time.Millisecond
 
 // While the server is behind, a reply may take up to maxBacklogTime longer.
@@ -69,8 +69,8 @@ func (f *flight) untilOverdueLocked() time.Duration {
 	return limit - time.Since(f.sent)
 }
 
-// watchLocked has the pools checked for the overdue flights, and gives up on those whose
-// connections must be dead. It returns when to look again.
+// watchLocked has the pools checked for the flights that are overdue or soon will be, and gives up
+// on those whose connections must be dead. It returns when to look again.
 func (n *node) watchLocked() (next time.Duration) {
 	next = tickInterval
 	var again []*request
@@ -118,7 +118,7 @@ func (n *node) checkIfDueLocked(f *flight) (next time.Duration) {
 		return interval - since
 	}
 	n.silence.checkedAt = time.Now()
-	go n.check(driver.Probe{Server: n.server, Symptom: driver.Silent, Key: f.key()}, time.Now())
+	go n.check(f.key(), time.Now(), 0)
 	return interval
 }
 
@@ -136,13 +136,15 @@ func (n *node) checkAheadLocked(f *flight, left time.Duration) (next time.Durati
 	}
 	if time.Since(n.silence.aheadAt).Abs() >= maxCheckInterval {
 		n.silence.aheadAt = time.Now()
-		go n.check(driver.Probe{Server: n.server, Symptom: driver.Silent, Key: f.key()}, time.Now())
+		go n.check(f.key(), time.Now(), left)
 	}
 	return left
 }
 
-// check performs the check that began at started.
-func (n *node) check(p driver.Probe, started time.Time) {
+// check performs the check that began at started. Its probes get headStart on top of their time, so
+// a pause closes no connection sooner because of it.
+func (n *node) check(key string, started time.Time, headStart time.Duration) {
+	p := driver.Probe{Server: n.server, Symptom: driver.Silent, Key: key}
 	n.client.ReloadSlots()
 	if pools := n.server.Pools(); pools.Main.IsFull() && pools.Pipeline.IsFull() {
 		return // the flights may only be waiting for a connection
@@ -153,7 +155,7 @@ func (n *node) check(p driver.Probe, started time.Time) {
 	}
 	time.Sleep(max(roundTrip, driver.SettleTime)) // after a pause, all replies arrive at once
 	if now := time.Now(); n.claimSweep(started, roundTrip) {
-		n.sweep(p, max(probeRoundTrips*roundTrip, minProbeTimeout), now)
+		n.sweep(p, headStart+max(probeRoundTrips*roundTrip, minProbeTimeout), now)
 	}
 }
 
