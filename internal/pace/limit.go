@@ -67,8 +67,8 @@ func (p *Pace) RepliesWithin(d time.Duration) bool { return p.Latency() < d }
 // the cost is usually the lowest of the last periods.
 func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
 	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.excused()
-	if kind == Ballot && e.isMerelyDelayed() {
-		// It has only a second, and is soon lost if the limit must first see a steady latency.
+	if kind == Ballot && e.isMerelyDelayed() && e.excused() < timeLeft {
+		// A ballot has only a second, and would time out while the limit waits for a steady latency.
 		allowed = max(allowed, risingDelay(e.excused()))
 	}
 	cost := e.lowestCost()

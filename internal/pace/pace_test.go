@@ -124,6 +124,20 @@ func TestLimitForBallotsRisesAfterAJump(t *testing.T) {
 	}
 }
 
+// No ballot outlasts a delay of seconds, and a short one may come from a throttled server.
+func TestLimitForBallotsStaysLowAfterOtherDelays(t *testing.T) {
+	for delay, timeLeft := range map[time.Duration]time.Duration{
+		300 * ms: 500 * ms, 2 * time.Second: time.Second,
+	} {
+		c := newClient()
+		c.replies(1, 1, delay)
+		c.replies(1, 50, delay)
+		if c.estimate.fits(Ballot, timeLeft, 100) {
+			t.Errorf("after 50 ballots took %v, 100 fit into %v", delay, timeLeft)
+		}
+	}
+}
+
 func TestFewRequestsGoDuringAStall(t *testing.T) {
 	c := newClient()
 	c.stall()
