@@ -124,7 +124,7 @@ func (n *node) checkIfDueLocked(f *flight) (next time.Duration) {
 
 // checkAheadLocked gives a check of a distant server a head start on f, which is overdue after
 // left. Otherwise the program would take silent connections for as long as the check's dial takes.
-// The usual check still follows, so this never delays a sweep. It returns when to look again.
+// The usual check still follows, so no sweep starts later. It returns when to look again.
 func (n *node) checkAheadLocked(f *flight, left time.Duration) (next time.Duration) {
 	p := &f.queue.pace
 	headStart := probeRoundTrips * p.Base()
@@ -142,7 +142,7 @@ func (n *node) checkAheadLocked(f *flight, left time.Duration) (next time.Durati
 }
 
 // check performs the check that began at started. Its probes get headStart on top of their time, so
-// a pause closes no connection sooner because of it.
+// they fail no sooner than those of the usual check would.
 func (n *node) check(key string, started time.Time, headStart time.Duration) {
 	p := driver.Probe{Server: n.server, Symptom: driver.Silent, Key: key}
 	n.client.ReloadSlots()

@@ -166,6 +166,34 @@ func TestDistantPoolIsSweptSoon(t *testing.T) {
 	})
 }
 
+// A hook holds up a request for long enough to cause such a sweep, and Redis pauses just then.
+func TestEarlySweepOutwaitsAShortPause(t *testing.T) {
+	const ms = time.Millisecond
+	for pauseAt := 500 * ms; pauseAt <= 700*ms; pauseAt += 40 * ms {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(25 * ms)
+			s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+			client := s.Client(manyConnections)
+			var delay atomic.Int64
+			client.AddHook(around(func(send func() error) error {
+				time.Sleep(time.Duration(delay.Swap(0)))
+				return send()
+			}))
+			m := mutexOf(client)
+			locktest.LockOnce(t, m)
+			fillPools(t, client, stalePool)
+			delay.Store(int64(700 * ms))
+			time.AfterFunc(pauseAt, s.Link.Freeze)
+			time.AfterFunc(pauseAt+300*ms, s.Link.Thaw)
+			locktest.LockOnce(t, m)
+			time.Sleep(time.Second)
+			if left := client.PoolStats().TotalConns; left < stalePool {
+				t.Errorf("after a pause at %v, %d of %d connections are left", pauseAt, left, stalePool)
+			}
+		})
+	}
+}
+
 // While a replica is down, each WAIT blocks a connection. They all fit into the pool for pipelines.
 func TestDeadReplicaBlocksFewConnections(t *testing.T) {
 	opts := []warlock.Option{warlock.WithReplicas(1), silently}
