@@ -16,7 +16,7 @@ require (
 	github.com/redis/rueidis v1.0.80
 	github.com/robfig/cron/v3 v3.0.1
 	github.com/tus/tusd/v2 v2.10.1
-	github.com/warlock-go/warlock v0.0.0-20270105112633-3ad4bd690183
+	github.com/warlock-go/warlock v0.0.0-20270105112940-465aa26032d8
 	go.uber.org/zap v1.28.0
 	golang.org/x/exp v0.0.0-20261109185158-a52e3aef5920
 )

@@ -6,7 +6,7 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.74.0
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/warlock-go/warlock v0.0.0-20270105112633-3ad4bd690183
+	github.com/warlock-go/warlock v0.0.0-20270105112940-465aa26032d8
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/exporters/prometheus v0.69.0
 	go.opentelemetry.io/otel/metric v1.47.0

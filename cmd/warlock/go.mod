@@ -12,7 +12,7 @@ require (
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.9
-	github.com/warlock-go/warlock v0.0.0-20270105112633-3ad4bd690183
+	github.com/warlock-go/warlock v0.0.0-20270105112940-465aa26032d8
 	golang.org/x/sys v0.50.0
 	golang.org/x/term v0.48.0
 )
