@@ -23,6 +23,7 @@ const (
 type Load struct {
 	Way        Way           // Keyed by default
 	Rate       int           // calls a second, of all processes together; 200 by default
+	RateAfter  int           // the same once the trouble has ended; Rate by default
 	Burst      int           // further calls that one process makes at once
 	BurstAfter time.Duration // the time from the beginning of the trouble to the burst
 	Deadline   time.Duration // of each call, or 0 for none
@@ -44,6 +45,7 @@ type Load struct {
 func (l Load) withDefaults() Load {
 	l.Way = cmp.Or(l.Way, Keyed)
 	l.Rate = cmp.Or(l.Rate, 200)
+	l.RateAfter = cmp.Or(l.RateAfter, l.Rate)
 	l.Processes = cmp.Or(l.Processes, 1)
 	l.TTL = cmp.Or(l.TTL, 10*time.Second)
 	l.Holds = cmp.Or(l.Holds, 3)
@@ -62,6 +64,7 @@ func (l Load) String() string {
 			parts = append(parts, fmt.Sprintf(format, value))
 		}
 	}
+	add("then %d/s", l.RateAfter)
 	add("burst %d", l.Burst)
 	add("after %v", l.BurstAfter)
 	add("deadline %v", l.Deadline)

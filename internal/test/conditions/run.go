@@ -191,6 +191,8 @@ func (w *world) offer(processes []*process, random *rand.Rand, end time.Time) {
 		rate := w.Rate
 		if w.isTroubled() {
 			rate *= max(w.condition.factor, 1)
+		} else if isClosed(w.ended) {
+			rate = w.RateAfter
 		}
 		next = next.Add(1 + time.Duration(random.ExpFloat64()*float64(time.Second)/float64(rate)))
 		time.Sleep(time.Until(next))

@@ -154,6 +154,7 @@ func overloadRows() (rows []Row) {
 	}
 	add(overload(3), Recover, func(l *Load) { // it has time for about three calls of each process
 		l.Rate, l.ScriptTime, l.Deadline, l.RoundTrip = 70, 5*ms, 250*ms, 50*ms
+		l.RateAfter = 50 // at Rate, a cluster of calls can miss the deadline without any trouble
 	})
 	add(overload(6), StayBusy, func(*Load) {})
 	add(overload(3), StayBusy, func(l *Load) { l.TTL, l.Holds = 5*second, 25 })
