@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -148,21 +149,54 @@ func TestOnlySilentConnectionsAreClosed(t *testing.T) {
 // Until the sweep, each of the program's commands takes a silent connection. A check needs several
 // round trips, so most of them pass before the request is overdue.
 func TestDistantPoolIsSweptSoon(t *testing.T) {
-	const roundTrip, overdue = 50 * time.Millisecond, 500 * time.Millisecond
+	const ms = time.Millisecond
+	const overdue = 500 * ms
+	for _, roundTrip := range []time.Duration{30 * ms, 50 * ms, 80 * ms} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(roundTrip / 2)
+			s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+			client := s.Client(manyConnections)
+			m := mutexOf(client)
+			locktest.LockOnce(t, m)
+			fillPools(t, client, stalePool)
+			s.Link.Silence()
+			begin := max(overdue-4*roundTrip, 4*roundTrip) // not while the reply is merely on its way
+			time.AfterFunc(begin+8*roundTrip, func() {
+				if idle := client.PoolStats().IdleConns; idle > 0 {
+					t.Errorf("%v away, %d silent connections are still idle", roundTrip, idle)
+				}
+			})
+			locktest.LockOnce(t, m)
+		})
+	}
+}
+
+// Each check dials. However many requests are late, a second has one early check and one usual one.
+func TestDistantPauseCausesFewDials(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.SetDelay(roundTrip / 2)
-		s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
-		client := s.Client(manyConnections)
-		m := mutexOf(client)
-		locktest.LockOnce(t, m)
-		fillPools(t, client, stalePool)
-		s.Link.Silence()
-		time.AfterFunc(overdue+4*roundTrip, func() {
-			if idle := client.PoolStats().IdleConns; idle > 0 {
-				t.Errorf("%d silent connections are still idle", idle)
+		s.Link.SetDelay(25 * time.Millisecond)
+		var dials atomic.Int64
+		client := s.Client(manyConnections, func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				dials.Add(1)
+				return s.Dial(ctx, network, addr)
 			}
 		})
-		locktest.LockOnce(t, m)
+		locktest.LockOnce(t, mutexOf(client))
+		fillPools(t, client, stalePool)
+		dials.Store(0)
+		s.Link.Freeze()
+		var group sync.WaitGroup
+		for i := range 19 { // after a second, Lock gives up on its attempt, and dials to learn why
+			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL, silently)
+			group.Go(func() { locktest.LockOnce(t, m) })
+			time.Sleep(50 * time.Millisecond)
+		}
+		if n := dials.Load(); n != 2 {
+			t.Errorf("got %d dials, want 2", n)
+		}
+		s.Link.Thaw()
+		group.Wait()
 	})
 }
 
