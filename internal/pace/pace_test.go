@@ -124,17 +124,25 @@ func TestLimitForBallotsRisesAfterAJump(t *testing.T) {
 	}
 }
 
-// No ballot outlasts a delay of seconds, and a short one may come from a throttled server.
-func TestLimitForBallotsStaysLowAfterOtherDelays(t *testing.T) {
-	for delay, timeLeft := range map[time.Duration]time.Duration{
-		300 * ms: 500 * ms, 2 * time.Second: time.Second,
-	} {
-		c := newClient()
-		c.replies(1, 1, delay)
-		c.replies(1, 50, delay)
-		if c.estimate.fits(Ballot, timeLeft, 100) {
-			t.Errorf("after 50 ballots took %v, 100 fit into %v", delay, timeLeft)
-		}
+// A short delay may come from a throttled server.
+func TestLimitForBallotsStaysLowAfterAShortDelay(t *testing.T) {
+	c := newClient()
+	c.replies(1, 1, 300*ms)
+	c.replies(1, 50, 300*ms)
+	if c.estimate.fits(Ballot, 500*ms, 100) {
+		t.Error("after 50 ballots took 300 ms, 100 fit into 500 ms")
+	}
+}
+
+// No ballot outlasts a delay of seconds, so more of them would only add to the backlog.
+func TestLimitForBallotsStaysLowAfterAVeryLongDelay(t *testing.T) {
+	c := newClient()
+	c.replies(10, 50, ms)
+	c.stall()
+	resume(50)(c)
+	c.replies(1, 50, 2*time.Second)
+	if c.Admits(Ballot, time.Second, 100) {
+		t.Error("100 ballots are admitted, although 50 took 2 s")
 	}
 }
 
