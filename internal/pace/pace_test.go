@@ -128,9 +128,11 @@ func TestLimitForBallotsRisesAfterAJump(t *testing.T) {
 func TestLimitForBallotsStaysLowAfterAShortDelay(t *testing.T) {
 	c := newClient()
 	c.replies(1, 1, 300*ms)
+	c.stall()
+	resume(50)(c)
 	c.replies(1, 50, 300*ms)
-	if c.estimate.fits(Ballot, 500*ms, 100) {
-		t.Error("after 50 ballots took 300 ms, 100 fit into 500 ms")
+	if c.Admits(Ballot, 500*ms, 100) {
+		t.Error("100 ballots are admitted with 500 ms left, although 50 took 300 ms")
 	}
 }
 

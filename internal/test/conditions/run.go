@@ -23,8 +23,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A run has the usual load for leadTime, and then the trouble. The load goes on for afterTime, and
-// its calls get up to drainTime more.
+// A run has the usual load for leadTime, and then the trouble. Calls go on arriving for afterTime,
+// and get up to drainTime more.
 const (
 	leadTime  = 2 * time.Second
 	afterTime = 6 * time.Second

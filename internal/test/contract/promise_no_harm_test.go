@@ -160,7 +160,7 @@ func TestDistantPoolIsSweptSoon(t *testing.T) {
 			locktest.LockOnce(t, m)
 			fillPools(t, client, stalePool)
 			s.Link.Silence()
-			begin := max(overdue-4*roundTrip, 4*roundTrip) // not while the reply is merely on its way
+			begin := max(overdue-4*roundTrip, 4*roundTrip) // of the check
 			time.AfterFunc(begin+8*roundTrip, func() {
 				if idle := client.PoolStats().IdleConns; idle > 0 {
 					t.Errorf("%v away, %d silent connections are still idle", roundTrip, idle)
@@ -187,7 +187,7 @@ func TestDistantPauseCausesFewDials(t *testing.T) {
 		dials.Store(0)
 		s.Link.Freeze()
 		var group sync.WaitGroup
-		for i := range 19 { // after a second, Lock gives up on its attempt, and dials to learn why
+		for i := range 19 { // just under a second, after which Lock dials to learn why it has failed
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL, silently)
 			group.Go(func() { locktest.LockOnce(t, m) })
 			time.Sleep(50 * time.Millisecond)
