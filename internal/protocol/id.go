@@ -87,8 +87,8 @@ const (
 	// MaxOwner is the maximum length of an owner, in bytes.
 	MaxOwner = 255
 
-	// maxPlain is the longest owner that older releases display, and the longest
-	// value of another program that is taken for an ID.
+	// maxPlain is the longest default owner, and the longest value of another
+	// program that is taken for an ID.
 	maxPlain = 64
 )
 
@@ -114,8 +114,7 @@ var DefaultOwner = sync.OnceValue(func() string {
 
 // Label returns the ID suffix that names owner. It is printable ASCII, with other bytes
 // escaped as in a URL. So are spaces, which separate the fields of a notification, and
-// colons, because the scripts of version 0.1.0 take everything before the last colon as
-// the subscriber.
+// colons, so that the only one in an ID ends the subscriber.
 func Label(owner string) string {
 	if owner == "" {
 		return ""

@@ -106,8 +106,8 @@ func TestHolderIgnoresOneLostSubscription(t *testing.T) {
 	})
 }
 
-// A hand-off has the tokens above every floor of its majority. A server that an older
-// version has released reports no floor, which leaves one token.
+// A hand-off has the tokens above every floor of its majority. A release by ID reports no
+// floor, which leaves one token.
 func TestPromiseAHandOffHasTheHighestFloor(t *testing.T) {
 	for _, c := range [][3]int64{{5, 7, 7}, {7, 5, 7}, {0, 5, 8}} {
 		withFixture(t, func(t *testing.T, s *fixture) {

@@ -13,8 +13,8 @@
 -- waiters are woken (see leave.lua).
 --
 -- The holder becomes a different ID, with a 0 before the number, so that a late
--- renewal of the old ID cannot extend the lock. All versions of this library
--- parse the new ID as belonging to the same owner.
+-- renewal of the old ID cannot extend the lock. The new ID still names the same
+-- subscriber and owner.
 
 local ID, REMAINING, WAKE_COUNT = ARGV[1], ARGV[2], tonumber(ARGV[3])
 local MIN_HOLD_ID = string.gsub(ID, ':', ':0', 1)

@@ -34,6 +34,44 @@ func TestPromiseAnExpiredIDIsNotReleased(t *testing.T) {
 	})
 }
 
+// A release by ID hands the lock off with a single token. The next process must not use the tokens
+// above it for its other goroutines, because the servers have not recorded them.
+func TestPromiseTokensIncreaseAfterAReleaseByID(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const goroutines = 3
+		first := lock(t, s.process().mutex())
+		next := s.process().mutex()
+		tokens := []int64{first.Fence()}
+		record := func(ctx context.Context) error {
+			tokens = append(tokens, warlock.LeaseFrom(ctx).Fence())
+			return nil
+		}
+		var done []<-chan error
+		for range goroutines {
+			done = append(done, locktest.Go(func() error { return next.Do(t.Context(), record) }))
+		}
+		time.Sleep(time.Second)
+		for _, client := range s.process().clients {
+			if err := warlock.Release(t.Context(), client, key, first.ID()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, result := range done {
+			if err := <-result; err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := s.process().mutex().Do(t.Context(), record); err != nil {
+			t.Fatal(err)
+		}
+		for i := 1; i < len(tokens); i++ {
+			if tokens[i] <= tokens[i-1] {
+				t.Fatalf("the tokens do not increase: %d", tokens)
+			}
+		}
+	})
+}
+
 // A slowParent delays the cancellation of a child, which calls its Value method.
 type slowParent struct {
 	context.Context

@@ -28,7 +28,7 @@ const (
 
 // finishedID matches the ID that the library stores for the rest of a minimum
 // hold: the holder's ID, UUID:NUMBER[FLAGS][/OWNER], with a 0 before the number.
-// All versions share this format; see protocol.MinHoldID.
+// It must agree with protocol.MinHoldID.
 var finishedID = regexp.MustCompile(
 	`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}:0[1-9][0-9]*[mr]*(/|$)`)
 

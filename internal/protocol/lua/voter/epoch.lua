@@ -6,7 +6,7 @@
 -- FLUSHALL or a restart without data it is missing. After a restart from a copy
 -- of the data it names a different run ID.
 --
--- A missing record is first replaced with a unique mark, which no version parses as a
+-- A missing record is first replaced with a unique mark, which does not parse as a
 -- record. So a write that arrives after another loss does not find what it expects.
 --
 -- KEYS[1]  the epoch record, "run from ttl": while its run ID is run, the server
