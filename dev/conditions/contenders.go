@@ -22,13 +22,13 @@ type contender struct {
 }
 
 // build builds this command as $1/run, with the library of commit $0 and the harness of the
-// checkout. It omits panics.go, which may need a newer library.
+// checkout.
 const build = `
 set -e
 cd "$(git rev-parse --show-toplevel)"
 git archive "$0" | tar -x -C "$1"
 rm -rf "$1/internal/bubble" "$1/internal/test" "$1/dev"
-tar -c --exclude=panics.go go.mod go.sum internal/bubble internal/test \
+tar -c go.mod go.sum internal/bubble internal/test \
 	dev/go.mod dev/go.sum dev/conditions | tar -x -C "$1"
 cd "$1/dev"
 GOWORK=off go build -trimpath -buildvcs=false -o ../run ./conditions

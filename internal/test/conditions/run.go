@@ -2,8 +2,8 @@
 //
 // Each [Row] of the [Table] is a load and a condition. [Run] runs one for a [Contender], and
 // returns a [Cell]. The tests of this package hold a few rows to fixed bounds. The command in
-// dev/conditions runs them all, and compares the checkout with the last releases and with
-// redislock. It builds this package against those releases too.
+// dev/conditions runs them all, and compares the checkout with the last release and with
+// redislock. It builds this package against that release too.
 package conditions
 
 import (

@@ -11,14 +11,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// init adds the plain-use matrix rows for Acquire and TryAcquire.
-func init() {
-	plainCalls = slices.Concat(plainCalls,
-		acquireCalls("Acquire()"),
-		acquireCalls("Acquire(shared)", warlock.WithShared()),
-		acquireCalls("Acquire(limit)", warlock.WithLimit(plainPermits)))
-}
-
 type acquireFunc func(
 	context.Context, redis.UniversalClient, string, time.Duration, ...warlock.Option,
 ) (*warlock.Lock, error)

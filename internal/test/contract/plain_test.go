@@ -57,7 +57,15 @@ const (
 	enough    = 10 * time.Second // a timeout that does not
 )
 
-var plainCalls = slices.Concat(lockCalls, semaphoreCalls)
+var plainCalls = slices.Concat(
+	lockCalls,
+	semaphoreCalls,
+	doCalls("Do(key)"),
+	doCalls("Do(key, limit)", warlock.WithLimit(plainPermits)),
+	acquireCalls("Acquire()"),
+	acquireCalls("Acquire(shared)", warlock.WithShared()),
+	acquireCalls("Acquire(limit)", warlock.WithLimit(plainPermits)),
+)
 
 // lockCalls are the rows that run on every lock type.
 var lockCalls = slices.Concat(

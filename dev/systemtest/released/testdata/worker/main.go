@@ -1,17 +1,17 @@
 // The worker locks one key repeatedly until its standard input is closed. It
-// builds against every release of the library.
+// builds against the last release of the library too.
 //
-//	worker NAME LEDGER TTL SERVER...
+//	worker [-api API] [-deadlines] NAME LEDGER TTL SERVER...
 //
 // Several servers form a quorum. The worker uses the Redis server at LEDGER to
-// count its acquisitions and detect overlaps. With WORKER_PERMITS=Semaphore or
-// Acquire, it acquires permits instead.
+// count its acquisitions and detect overlaps.
 package main
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"io"
 	"log"
 	"os"
@@ -41,8 +41,10 @@ if writes then redis.call('SET', 'token', token) end
 redis.call('ZADD', writes and 'writers' or 'readers', deadline, name)
 return redis.call('INCR', name)`
 
-// takePermits is nil in a release without semaphores, which is built without permits.go.
-var takePermits func(running context.Context, api string, w worker)
+var (
+	api       = flag.String("api", "Keyed", "Keyed for a lock; Semaphore or Acquire for permits")
+	deadlines = flag.Bool("deadlines", false, "give each wait a deadline")
+)
 
 type worker struct {
 	name           string
@@ -50,27 +52,25 @@ type worker struct {
 	ttl            time.Duration
 }
 
-// onQuorum is nil in a release without quorums, which is built without quorum.go.
-var onQuorum func(servers []redis.UniversalClient, ttl time.Duration) *warlock.Keyed
-
 func main() {
-	name, ledger := os.Args[1], connect(os.Args[2])
-	ttl, err := time.ParseDuration(os.Args[3])
+	flag.Parse()
+	name, ledger := flag.Arg(0), connect(flag.Arg(1))
+	ttl, err := time.ParseDuration(flag.Arg(2))
 	if err != nil {
 		log.Fatal(err)
 	}
 	var servers []redis.UniversalClient
-	for _, addr := range os.Args[4:] {
+	for _, addr := range flag.Args()[3:] {
 		servers = append(servers, connect(addr))
 	}
 	k := warlock.NewKeyed(servers[0], "k:", ttl)
 	if len(servers) > 1 {
-		k = onQuorum(servers, ttl)
+		k = warlock.NewQuorumKeyed(servers, "k:", ttl, warlock.QuorumPersistent())
 	}
 	running, stop := context.WithCancel(context.Background())
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); stop() }()
-	if api := os.Getenv("WORKER_PERMITS"); api != "" {
-		takePermits(running, api, worker{name, servers[0], ledger, ttl})
+	if *api != "Keyed" {
+		worker{name, servers[0], ledger, ttl}.takePermits(running)
 		return
 	}
 	for n := 0; running.Err() == nil; n++ {
@@ -87,9 +87,9 @@ func connect(addr string) *redis.Client {
 }
 
 // withDeadlines repeats a wait that times out, with twice the time. So on a machine of any speed,
-// some waiters give up just as their turn comes. It does that only if WORKER_DEADLINES is set.
+// some waiters give up just as their turn comes. It does that only with -deadlines.
 func withDeadlines(wait func(context.Context) error) error {
-	if os.Getenv("WORKER_DEADLINES") == "" {
+	if !*deadlines {
 		return wait(context.Background())
 	}
 	for d := 4 * time.Millisecond; ; d *= 2 {

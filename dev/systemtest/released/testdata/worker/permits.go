@@ -3,8 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"strings"
 	"sync"
 
 	"github.com/warlock-go/warlock"
@@ -15,31 +17,34 @@ const (
 	limit     = 3
 )
 
-// A doFunc runs fn while holding a permit.
-type doFunc func(ctx context.Context, fn func(context.Context) error) error
-
-var permitAPIs = map[string]func(worker) doFunc{
-	"Semaphore": func(w worker) doFunc {
-		return warlock.NewSemaphore(w.server, permitKey, limit, w.ttl).Do
-	},
+// takePermits takes permits in several goroutines until running ends.
+func (w worker) takePermits(running context.Context) {
+	do := warlock.NewSemaphore(w.server, permitKey, limit, w.ttl).Do
+	if *api == "Acquire" {
+		do = w.acquire
+	}
+	use := func(ctx context.Context) error { return do(ctx, w.usePermit) }
+	var group sync.WaitGroup
+	for range limit + 1 { // so that one goroutine waits in the local queue
+		group.Go(func() {
+			for running.Err() == nil {
+				if err := withDeadlines(use); err != nil {
+					log.Fatal(w.name, ": ", err)
+				}
+			}
+		})
+	}
+	group.Wait()
 }
 
-func init() {
-	takePermits = func(running context.Context, api string, w worker) {
-		do := permitAPIs[api](w)
-		use := func(ctx context.Context) error { return do(ctx, w.usePermit) }
-		var group sync.WaitGroup
-		for range limit + 1 { // so that one goroutine waits in a Semaphore's local queue
-			group.Go(func() {
-				for running.Err() == nil {
-					if err := withDeadlines(use); err != nil {
-						log.Fatal(w.name, ": ", err)
-					}
-				}
-			})
-		}
-		group.Wait()
+// acquire runs fn with a permit from Acquire. The owner has the greatest length, and needs escapes.
+func (w worker) acquire(ctx context.Context, fn func(context.Context) error) error {
+	lock, err := warlock.Acquire(ctx, w.server, permitKey, w.ttl, warlock.WithLimit(limit),
+		warlock.WithOwner(strings.Repeat("é:", 85)))
+	if err != nil {
+		return err
 	}
+	return errors.Join(fn(ctx), lock.Release(ctx))
 }
 
 // usePermit counts an acquisition and fails if holders exceed the limit. It

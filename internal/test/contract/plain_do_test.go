@@ -8,13 +8,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// init adds the plain-use matrix rows for the functions Do and TryDo. The last release lacks
-// them, and runs only the files named plain*_test.go.
-func init() {
-	plainCalls = slices.Concat(plainCalls,
-		doCalls("Do(key)"), doCalls("Do(key, limit)", warlock.WithLimit(plainPermits)))
-}
-
+// doCalls returns the matrix rows for the functions Do and TryDo in one mode.
 func doCalls(name string, mode ...warlock.Option) []plainCall {
 	do := func(ctx context.Context, p plainLocks, use func()) error {
 		return warlock.Do(ctx, p.client, p.key, locktest.LongTTL,
