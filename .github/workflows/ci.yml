@@ -2,13 +2,17 @@ name: ci
 on: [push, pull_request]
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        script: [run, release]
     runs-on: ubuntu-latest
-    container: golang:1.26 # Debian, as .ci/run expects
-    timeout-minutes: 40
+    container: golang:1.26 # Debian, as .ci/setup expects
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # some tests read released versions from the history
+          fetch-depth: 0 # some tests build the last release from the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # owned by another user
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -19,5 +23,5 @@ jobs:
             ~/.cache/go-build
             ~/.cache/staticcheck
             /go/pkg/mod
-          key: go-${{ hashFiles('**/go.sum', '.ci/*') }}
-      - run: .ci/run
+          key: go-${{ matrix.script }}-${{ hashFiles('**/go.sum', '.ci/*') }}
+      - run: .ci/${{ matrix.script }}

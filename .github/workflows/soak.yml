@@ -15,7 +15,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # some tests read released versions from the history
+          fetch-depth: 0 # the table of conditions builds the last release from the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # owned by another user
       - run: apt-get update -q && apt-get install -q -y --no-install-recommends redis-server
       - run: .ci/soak 60m

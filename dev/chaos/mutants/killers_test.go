@@ -10,7 +10,7 @@ func TestKillersExist(t *testing.T) {
 	}
 	for _, m := range mutants {
 		if killer := r.killers[m.name]; !r.has(killer) {
-			t.Errorf("mutant %q: the gate has no test %q; run go run ./mutants -stale -search",
+			t.Errorf("mutant %q: there is no test %q; run go run ./mutants -stale -search",
 				m.name, killer)
 		}
 	}

@@ -1,4 +1,4 @@
-// Command mutants checks that the gate notices defects. It breaks the library one line at a
+// Command mutants checks that the tests notice defects. It breaks the library one line at a
 // time, in a copy of the file, and runs the test that killers.txt names for that mutant.
 //
 // Usage:
@@ -135,7 +135,7 @@ func kill(ctx context.Context, m *mutant, mutated *variant) error {
 	if r.has(recorded) {
 		err = kills(ctx, recorded, original, mutated, 2) // one failure may be chance
 	} else {
-		err = fmt.Errorf("the gate has no test %q; -search looks for another", recorded)
+		err = fmt.Errorf("there is no test %q; -search looks for another", recorded)
 	}
 	if err == nil || !*search || errors.Is(err, errBuild) {
 		return err

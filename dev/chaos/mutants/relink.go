@@ -21,7 +21,7 @@ import (
 // a mutant. But without inlining, few edits change the package's export data, so the importers'
 // archives are still valid. The linker verifies that by their fingerprints.
 
-// buildFlags turn inlining off. They are the flags of .ci/run, in order to share its build cache.
+// buildFlags turn inlining off. They are the flags of .ci/setup, in order to share its build cache.
 var buildFlags = []string{
 	"-trimpath", "-ldflags=-w", "-gcflags=all=-l -dwarf=false",
 	"-gcflags=std=-dwarf=false", "-gcflags=github.com/yuin/...=-dwarf=false",

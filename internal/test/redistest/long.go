@@ -9,8 +9,8 @@ import (
 
 const longVariable = "WARLOCK_LONG_TESTS"
 
-// Long reports whether to run the long tests, and the others at their full size. The gate does
-// that once. A plain "go test" is meant to be quick.
+// Long reports whether to run the long tests, and the others at their full size. .ci/release
+// does that. A plain "go test" is meant to be quick.
 func Long() bool { return os.Getenv(longVariable) == "1" }
 
 // SkipUnlessLong skips the test unless Long is true.

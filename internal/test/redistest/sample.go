@@ -9,9 +9,9 @@ import (
 
 const allCasesVariable = "WARLOCK_ALL_CASES"
 
-// AllCases reports whether to run every case of a large table, as the gate and the soak always do.
+// AllCases reports whether to run every case of a large table, as .ci/release and the soak do.
 // A plain "go test" runs a fixed sample. Use it only to leave cases out, never to change one, so
-// that the gate also runs whatever a plain run does.
+// that they also run whatever a plain run does.
 func AllCases() bool { return Long() || os.Getenv(allCasesVariable) == "1" }
 
 // SkipUnlessAllCases skips a costly variant of another test, unless AllCases is true.

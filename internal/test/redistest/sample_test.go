@@ -35,7 +35,7 @@ func TestSampleFor(t *testing.T) {
 	}
 }
 
-// The gate would stay green if it lost cases.
+// .ci/release would stay green if it lost cases.
 func TestOnlyAPlainRunLeavesCasesOut(t *testing.T) {
 	t.Setenv("WARLOCK_LONG_TESTS", "")
 	for all, want := range map[string][]string{"": {"first"}, "1": {"first", "second", "variant"}} {

@@ -27,7 +27,7 @@ func main() {
 	client := redis.NewClient(&redis.Options{Addr: os.Args[1]})
 	mu := warlock.NewMutex(client, "invoice:42", time.Hour, warlock.WithObserver(observer))
 	mu.Lock()
-	mu.Unlock()
+	defer mu.Unlock()
 
 	var all metricdata.ResourceMetrics
 	if err := reader.Collect(context.Background(), &all); err != nil {
