@@ -70,7 +70,7 @@ type VotingChange struct {
 // Position and Subscribed meaningful.
 func (v Vote) Refused() bool { return !v.Granted && !v.TokenTooLow && !v.EpochChanged }
 
-// voterReserve is the reserve in a voter's waiter records; see voter/token.lua.
+// voterReserve is the reserve in a voter's waiter records; see waiters.lua.
 const voterReserve = "00"
 
 // Vote sends the ballot.
