@@ -50,7 +50,7 @@ func TestPromiseTokensIncreaseAfterAReleaseByID(t *testing.T) {
 		for range goroutines {
 			done = append(done, locktest.Go(func() error { return next.Do(t.Context(), record) }))
 		}
-		time.Sleep(time.Second)
+		time.Sleep(ttl + time.Second) // the process asks again, now with tokens for all goroutines
 		for _, client := range s.process().clients {
 			if err := warlock.Release(t.Context(), client, key, first.ID()); err != nil {
 				t.Fatal(err)
