@@ -50,7 +50,9 @@ func TestPromiseTokensIncreaseAfterAReleaseByID(t *testing.T) {
 		for range goroutines {
 			done = append(done, locktest.Go(func() error { return next.Do(t.Context(), record) }))
 		}
-		time.Sleep(ttl + time.Second) // the process asks again, now with tokens for all goroutines
+		// The first request may have been for one goroutine. Within a TTL, the process asks again,
+		// with tokens for all.
+		time.Sleep(ttl + time.Second)
 		for _, client := range s.process().clients {
 			if err := warlock.Release(t.Context(), client, key, first.ID()); err != nil {
 				t.Fatal(err)
