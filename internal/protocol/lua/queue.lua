@@ -105,12 +105,12 @@ end
 -- Returns the token, or nil and an error reply, in which case nothing is granted.
 local function grant(waiter, now, last_used, shared)
   local marker = marker_for(waiter)
+  if marker and not shared then -- first, so that a denial leaves no lock without a holder
+    redis.call('UNLINK', READERS)
+  end
   remove(waiter.id)
   if not shared then
     redis.call('SET', LOCK, marker or waiter.id, 'PX', waiter.ttl)
-    if marker then
-      redis.call('UNLINK', READERS)
-    end
   end
   local token, failure = nil, marker and add_share(waiter.id, waiter.ttl, now)
   if not failure then
