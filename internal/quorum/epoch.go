@@ -300,7 +300,7 @@ func (q *Quorum) readEpoch(ctx context.Context, s *server) (protocol.ServerInfo,
 	q.clock.observe(s.index, info.Now, sent)
 	s.subscriber.PublishChecked(info.CannotPublish)
 	if info.RunIDHidden != nil && !q.persistent {
-		return info, protocol.PermanentError(info.RunIDHidden.Error(), adviceOn(info.RunIDHidden))
+		return info, protocol.PermanentError(info.RunIDHidden, adviceOn(info.RunIDHidden))
 	}
 	q.setRunID(s, info.RunID)
 	return info, q.checkDuplicate(s, info.RunID)

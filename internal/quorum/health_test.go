@@ -29,7 +29,8 @@ func TestServerIsSkippedAfterAFailure(t *testing.T) {
 				t.Fatalf("still skipped after %d ms", pause)
 			}
 		}
-		for _, result := range []error{nil, protocol.ErrNotHeld, protocol.PermanentError("no", "stop")} {
+		permanent := protocol.PermanentError(errors.New("no"), "stop")
+		for _, result := range []error{nil, protocol.ErrNotHeld, permanent} {
 			h.begin(time.Now())(errBroken)
 			h.begin(time.Now())(result)
 			if h.skipReason(time.Now()) != nil || h.backoff != (backoff.Backoff{}) {

@@ -160,9 +160,14 @@ var aclOthers = []aclScenario{
 // that they cannot succeed merely because a key expired.
 const aclShortTTL = 90 * time.Millisecond
 
-// newLock returns a lock that runs as the restricted user.
+// newLock returns a lock that runs as the restricted user. Its calls may retry a denial for as
+// long as they are allowed, so they end before the scenario does.
 func (c *aclCase) newLock(kind aclKind, ttl time.Duration) aclLock {
-	return kind(aclParams{c.clients, c.key, ttl}, warlock.WithLogger(c.log.Logger()))
+	l := kind(aclParams{c.clients, c.key, ttl}, warlock.WithLogger(c.log.Logger()),
+		warlock.WithMaxWait(unknownErrorTimeout+time.Second/2))
+	unlock := l.unlock
+	l.unlock = func(context.Context) error { return unlock(deadlineIn(c.t, time.Second)) }
+	return l
 }
 
 // newRival returns a lock that runs with full permissions.
@@ -257,7 +262,10 @@ func (p aclPair) waits(c *aclCase) {
 	}
 	c.must(rival.unlock(c.ctx))
 	c.await("the waiter returns", func() bool { return len(done) > 0 })
-	if !c.failed(<-done) {
+	err := <-done
+	if l.try == nil && errors.Is(err, warlock.ErrNotAcquired) { // LockAll has waited for a rollback
+		c.await("the log says why", func() bool { return c.log.Count("op=rollback") > 0 })
+	} else if !c.failed(err) {
 		c.failed(l.unlock(c.ctx))
 	}
 }
