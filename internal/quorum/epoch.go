@@ -145,19 +145,27 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	return q.readAndWriteEpochs(ctx, s, max(ceilMillis(ttl), q.longestTTL()))
 }
 
-// firstReadTimeout bounds the first read of the epochs. A new quorum waits that long for all
-// servers.
-const firstReadTimeout = 1500 * time.Millisecond
+const (
+	// firstSyncTimeout bounds the first sync's wait for a majority. With a dial, TLS, a login and a
+	// script to load, that may take ten round trips, and to start again would only repeat them.
+	// Servers that need longer are too slow for a ballot anyway.
+	firstSyncTimeout = 10 * maxReplyTimeout
+
+	// minorityTimeout is how long, from its start, the first sync waits for a silent minority.
+	minorityTimeout = 1500 * time.Millisecond
+)
 
 // readAndWriteEpochs does the work of syncEpoch, which holds the semaphore.
 func (q *Quorum) readAndWriteEpochs(ctx context.Context, s *server, ttl time.Duration) error {
 	targets := []*server{s}
 	timeout := slowServerTimeout(ttl)
+	readTimeout := timeout
 	if !q.synced.Load() {
 		targets = q.servers
-		timeout = firstReadTimeout
+		timeout = minorityTimeout
+		readTimeout = firstSyncTimeout
 	}
-	replies := q.readEpochs(ctx, targets, timeout)
+	replies := q.readEpochs(ctx, targets, readTimeout)
 	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
 		q.readRemaining(ctx, replies, timeout)
 		q.rereadMissing(ctx, replies, timeout)

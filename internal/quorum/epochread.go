@@ -18,26 +18,26 @@ type epochReply struct {
 }
 
 // readEpochs reads the epochs of some servers. The result is indexed by server.
-// Once a majority has replied, it only waits as long again, because the rest
-// may be frozen. For a new quorum it waits for all, because one may know that the
-// others were emptied, and one that misses the bootstrap starts in quarantine.
+//
+// Once a majority has replied or failed, the rest may be frozen, so it only waits as long again,
+// and at most maxReplyTimeout. But it waits until the rest are overdue if it needs them for a
+// majority, or if the quorum seems new: one may know that the others were emptied, and one that
+// misses the bootstrap starts in quarantine.
 func (q *Quorum) readEpochs(
 	ctx context.Context, servers []*server, timeout time.Duration,
 ) []epochReply {
-	replies := make([]epochReply, len(q.servers))
-	for i := range replies {
-		replies[i].err = errNotSent
-	}
+	replies := slices.Repeat([]epochReply{{err: errNotSent}}, len(q.servers))
+	overdue := min(timeout, minorityTimeout)
 	out := make(chan epochReply, len(servers))
 	for _, s := range servers {
-		go q.readOne(ctx, s, timeout, out)
+		go q.readOne(ctx, s, overdue, out)
 		replies[s.index].err = errReplyTimeout
 	}
 	began := time.Now()
 	end := time.After(timeout)
 	good := 0
 	shortened := false
-	for range servers {
+	for i := range servers {
 		select {
 		case f := <-out:
 			replies[f.server.index] = f
@@ -49,9 +49,14 @@ func (q *Quorum) readEpochs(
 		case <-ctx.Done():
 			return replies
 		}
-		if !shortened && good >= q.majority && !q.isNewQuorum(replies) {
-			shortened = true
-			end = time.After(minReplyTimeout + time.Since(began))
+		if !shortened && i+1 >= q.majority {
+			took := time.Since(began)
+			left := min(minReplyTimeout+took, maxReplyTimeout)
+			shortened = good >= q.majority && !q.isNewQuorum(replies)
+			if !shortened {
+				left = max(left, overdue-took)
+			}
+			end = time.After(left)
 		}
 	}
 	return replies
@@ -62,7 +67,7 @@ func (q *Quorum) isNewQuorum(replies []epochReply) bool {
 	return !q.persistent && !q.bootstrapped.Load() && noEpochs(replies)
 }
 
-// readOne reads the epoch of s and sends the result on out.
+// readOne reads the epoch of s and sends the result on out. The read is overdue after timeout.
 func (q *Quorum) readOne(
 	ctx context.Context, s *server, timeout time.Duration, out chan<- epochReply,
 ) {

@@ -62,7 +62,7 @@ func (q *Quorum) syncMajority(
 	ctx context.Context, ttl time.Duration, since time.Time, timeout time.Duration,
 ) error {
 	if !q.synced.Load() { // the first sync takes more round trips
-		timeout = firstReadTimeout
+		timeout = firstSyncTimeout
 	}
 	t := q.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
 		if s.epochCovers(ttl) && s.syncedBefore(since) {

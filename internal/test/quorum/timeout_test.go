@@ -229,3 +229,67 @@ func TestFirstLockReadsTheEpochsOnce(t *testing.T) {
 		}
 	})
 }
+
+// A first lock takes as many round trips on a slow network as on a fast one, although together they
+// exceed every fixed timeout. A frozen server adds a second.
+func TestFirstLockOnASlowNetwork(t *testing.T) {
+	for _, state := range []string{"new", "used", "persistent"} {
+		const near = 10 * ms
+		trips := firstTry(t, state, near, false) / near
+		for _, trip := range []time.Duration{400 * ms, 600 * ms} {
+			if took := firstTry(t, state, trip, false); took != trips*trip {
+				t.Errorf("%s servers, %v away: took %v, want %d round trips", state, trip, took, trips)
+			}
+			if took, want := firstTry(t, state, trip, true), trips*trip+time.Second; took != want {
+				t.Errorf("%s servers, %v away, one frozen: took %v, want %v", state, trip, took, want)
+			}
+		}
+	}
+}
+
+// firstTry returns how long the first TryLock of a process takes, which must succeed.
+func firstTry(t *testing.T, state string, trip time.Duration, frozen bool) (took time.Duration) {
+	t.Helper()
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		for _, link := range p.links {
+			link.SetDelay(trip / 2)
+			link.SetDialRoundTrips(1)
+		}
+		if frozen {
+			p.links[2].Freeze()
+		}
+		newMutex := p.guardedMutex
+		switch state {
+		case "used":
+			useOnce(t, s.process().guardedMutex())
+		case "persistent":
+			newMutex = p.mutex
+		}
+		m, began := newMutex(), time.Now()
+		if ok, err := m.TryLockContext(t.Context()); !ok {
+			t.Fatalf("%s servers, %v away: %v", state, trip, err)
+		}
+		took = time.Since(began)
+		m.Unlock()
+		time.Sleep(time.Minute)
+	})
+	return took
+}
+
+// A frozen server does not keep a first lock from asking again one that has failed briefly.
+func TestFirstLockRetriesBesideAFrozenServer(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		useOnce(t, s.process().guardedMutex())
+		p := s.process(failFast)
+		p.links[1].Down()
+		time.AfterFunc(time.Second, p.links[1].Up)
+		p.links[2].Freeze()
+		m := p.guardedMutex()
+		if err := locktest.WaitWithin(t, 3*time.Second, start(t, m.LockContext), "Lock"); err != nil {
+			t.Fatal(err)
+		}
+		m.Unlock()
+		time.Sleep(time.Minute)
+	})
+}
