@@ -12,7 +12,6 @@ import (
 const (
 	checkout = "checkout"
 	plain    = "redislock"
-	none     = "none"
 )
 
 // A contender is a column of the table.
@@ -36,7 +35,7 @@ GOWORK=off go build -trimpath -buildvcs=false -o ../run ./conditions
 
 // newContender returns the contender with that name. It builds a commit in a directory below temp.
 func newContender(ctx context.Context, name, temp string) (contender, error) {
-	if name == checkout || name == plain || name == none {
+	if name == checkout || name == plain {
 		self, err := os.Executable()
 		return contender{name: name, program: self}, err
 	}

@@ -12,12 +12,12 @@ import (
 	"github.com/warlock-go/warlock/internal/test/conditions"
 )
 
-// plainClient is the Contender for redislock, which sends each request as it comes.
-func plainClient(client *redis.Client, load conditions.Load, _ *slog.Logger) conditions.Locks {
-	if load.Replicas > 0 {
-		return nil
-	}
-	return redislocks{client: redislock.New(client), load: load}
+// plainClient is the Contender for redislock, which sends each request as it comes. It has neither
+// quorums nor a wait for replicas, so it locks on the first server alone.
+func plainClient(
+	clients []redis.UniversalClient, load conditions.Load, _ *slog.Logger,
+) conditions.Locks {
+	return redislocks{client: redislock.New(clients[0]), load: load}
 }
 
 type redislocks struct {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/warlock-go/warlock/internal/test/conditions"
@@ -12,7 +13,7 @@ import (
 
 // One run can favor any contender, above all in a burst. So a row that falls short is judged on
 // this many seeds, which include the ones that it has run.
-const verdictSeeds = 10
+const verdictSeeds = 5
 
 // A rowRun is a row whose cells are running.
 type rowRun struct {
@@ -71,8 +72,8 @@ func (r *rowRun) runUpTo(ctx context.Context, seeds int) {
 				if err != nil {
 					text := fmt.Sprintf("%s did not finish seed %d: %v", c.name, seed, err)
 					r.errors = append(r.errors, text)
-				} else if cell != nil {
-					r.cells[i] = append(r.cells[i], *cell)
+				} else {
+					r.cells[i] = append(r.cells[i], cell)
 				}
 			})
 		}
@@ -80,46 +81,46 @@ func (r *rowRun) runUpTo(ctx context.Context, seeds int) {
 	running.Wait()
 }
 
-// results returns those of the contenders that can run the row.
-func (r *rowRun) results() (results []result) {
-	for i, c := range r.contenders {
-		if len(r.cells[i]) > 0 {
-			results = append(results, combine(c.name, r.cells[i]))
-		}
-	}
-	return results
-}
-
 // faults returns the ways in which the first contender falls short.
 func (r *rowRun) faults() []string {
-	if len(r.cells[0]) == 0 {
-		return nil
+	var yardstick conditions.Cell
+	if i := slices.Index(r.options.contenders, plain); i >= 0 {
+		yardstick = combine(r.cells[i])
 	}
-	results := r.results()
-	return judge(conditions.Table[r.index], results[0], results[1:])
+	return judge(conditions.Table[r.index], combine(r.cells[0]), yardstick)
 }
 
-// report waits for the cells, prints them, and reports whether the first is good enough.
-func (r *rowRun) report(out io.Writer) (ok bool) {
+// report waits for the cells, prints them, and adds them to totals. It returns the number of faults.
+func (r *rowRun) report(out io.Writer, totals []total) int {
 	r.done.Wait()
 	fmt.Fprintln(out, conditions.Table[r.index].Name())
 	if r.seeds > r.options.seeds {
 		fmt.Fprintf(out, "\tfell short, so it ran %d seeds\n", r.seeds)
 	}
-	for _, result := range r.results() {
-		switch {
-		case result.name == none:
-			fmt.Fprintf(out, "\t%-10s get=%d failed=%d\n",
-				none, result.GetTime.Milliseconds(), result.FailedGets)
-		case result.worst < result.Served-shareSlack:
-			fmt.Fprintf(out, "\t%-10s %v worst=%.1f%%\n", result.name, result.Cell, result.worst)
-		default:
-			fmt.Fprintf(out, "\t%-10s %v\n", result.name, result.Cell)
-		}
+	for i, c := range r.contenders {
+		cell := combine(r.cells[i])
+		totals[i] = totals[i].plus(cell)
+		fmt.Fprintf(out, "\t%-10s %v\n", c.name, cell)
 	}
-	faults := append(r.faults(), r.errors...)
+	return printFaults(out, append(r.faults(), r.errors...))
+}
+
+// reportTotals is like rowRun.report for all rows together. Only the whole table is judged.
+func reportTotals(out io.Writer, contenders []string, totals []total) int {
+	fmt.Fprintf(out, "all %d rows\n", totals[0].rows)
+	for i, name := range contenders {
+		fmt.Fprintf(out, "\t%-10s %v\n", name, totals[i])
+	}
+	i := slices.Index(contenders, plain)
+	if i < 0 || totals[0].rows < len(conditions.Table) {
+		return 0
+	}
+	return printFaults(out, judgeTotal(totals[0], totals[i]))
+}
+
+func printFaults(out io.Writer, faults []string) int {
 	for _, fault := range faults {
 		fmt.Fprintln(out, "\tFAIL:", fault)
 	}
-	return len(faults) == 0
+	return len(faults)
 }

@@ -32,10 +32,10 @@ type job struct {
 }
 
 // jobTimeout ends a worker whose bubble has deadlocked.
-const jobTimeout = 5 * time.Minute
+const jobTimeout = 2 * time.Minute
 
-// runIn runs j in a new process of program. The cell is nil if the contender cannot run the row.
-func (j job) runIn(ctx context.Context, program string) (cell *conditions.Cell, err error) {
+// runIn runs j in a new process of program.
+func (j job) runIn(ctx context.Context, program string) (cell conditions.Cell, err error) {
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout)
 	defer cancel()
 	encoded, _ := json.Marshal(j) // cannot fail
@@ -50,7 +50,7 @@ func (j job) runIn(ctx context.Context, program string) (cell *conditions.Cell, 
 		err = json.Unmarshal(line, &cell)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, out)
+		return cell, fmt.Errorf("%w\n%s", err, out)
 	}
 	return cell, nil
 }
@@ -65,28 +65,22 @@ func work(encoded string) {
 			t.Fatal(err)
 		}
 		if j.RealTime {
-			j.run(t, redistest.Start(t, "--enable-debug-command", "local")) // for a neighbor
+			j.run(t)
 		} else {
-			redistest.InBubble(t, j.run)
+			redistest.Bubble(t, j.run)
 		}
 	}}
 	all := func(_, _ string) (bool, error) { return true, nil }
 	testing.Main(all, []testing.InternalTest{test}, nil, nil)
 }
 
-func (j job) run(t *testing.T, s *redistest.Server) {
+func (j job) run(t *testing.T) {
 	contender := conditions.Warlock
-	switch j.Contender {
-	case plain:
+	if j.Contender == plain {
 		contender = plainClient
-	case none:
-		contender = noLocks
 	}
-	var result *conditions.Cell
-	if cell, ok := conditions.Run(t, s, conditions.Table[j.Row], contender, j.Seed); ok {
-		result = &cell
-	}
-	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
+	cell := conditions.Run(t, conditions.Table[j.Row], contender, j.Seed)
+	if err := json.NewEncoder(os.Stdout).Encode(cell); err != nil {
 		t.Error(err)
 	}
 }

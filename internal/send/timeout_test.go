@@ -58,7 +58,9 @@ func TestOnePipelineInTwoBubbles(t *testing.T) {
 	slowly := func(cmds ...redis.Cmder) error {
 		time.Sleep(ms)
 		for _, cmd := range cmds {
-			cmd.(interface{ SetVal(any) }).SetVal("lock")
+			if script, ok := cmd.(interface{ SetVal(any) }); ok { // a PING is none
+				script.SetVal("lock")
+			}
 		}
 		return nil
 	}

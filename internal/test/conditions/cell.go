@@ -11,7 +11,7 @@ type Cell struct {
 	// Of the calls that began during the trouble.
 	Calls       int
 	Served      float64       // the percentage that had the lock before its deadline
-	Median, P99 time.Duration // of the waits of those
+	Median, P90 time.Duration // of the waits of those
 	GetTime     time.Duration // the mean for the program's own commands, whether or not they failed
 
 	// Of the whole run.
@@ -24,7 +24,7 @@ type Cell struct {
 // String returns the share, the waits and GetTime in ms, and whatever else is not 0.
 func (c Cell) String() string {
 	s := fmt.Sprintf("%.1f%% %d/%d get=%d",
-		c.Served, c.Median.Milliseconds(), c.P99.Milliseconds(), c.GetTime.Milliseconds())
+		c.Served, c.Median.Milliseconds(), c.P90.Milliseconds(), c.GetTime.Milliseconds())
 	add := func(name string, n int) {
 		if n > 0 {
 			s += fmt.Sprintf(" %s=%d", name, n)
@@ -81,7 +81,7 @@ func (w *world) score(begin, end time.Time) Cell {
 		slices.Sort(waits)
 		cell.Served = 100 * float64(len(waits)) / float64(cell.Calls)
 		cell.Median = waits[len(waits)/2]
-		cell.P99 = waits[len(waits)*99/100]
+		cell.P90 = waits[len(waits)*9/10]
 	}
 	return cell
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// A Contender returns the locks of one process. It returns nil if it cannot run load.
-type Contender func(client *redis.Client, load Load, log *slog.Logger) Locks
+// A Contender returns the locks of one process, which has a client for each server.
+type Contender func(clients []redis.UniversalClient, load Load, log *slog.Logger) Locks
 
-// Locks are a library's locks on one client.
+// Locks are a library's locks in one process.
 type Locks interface {
 	// Do calls work under the lock for id, unless that fails.
 	Do(ctx context.Context, id string, work func())
@@ -22,21 +22,24 @@ type Locks interface {
 	Hold(id string) (release func() (lost bool), err error)
 }
 
-// Warlock is the Contender for the library that this package is built with. It uses only what every
-// release in the table has.
-func Warlock(client *redis.Client, load Load, log *slog.Logger) Locks {
-	opts := []warlock.Option{warlock.WithLogger(log)}
+// Warlock is the Contender for the library that this package is built with.
+func Warlock(clients []redis.UniversalClient, load Load, log *slog.Logger) Locks {
+	w := &warlocks{client: clients[0], load: load, opts: []warlock.Option{warlock.WithLogger(log)}}
 	if load.Replicas > 0 {
-		opts = append(opts, warlock.WithReplicas(load.Replicas))
+		w.opts = append(w.opts, warlock.WithReplicas(load.Replicas))
 	}
-	keyed := warlock.NewKeyed(client, keyPrefix, load.TTL, opts...)
-	return &warlocks{client: client, load: load, opts: opts, keyed: keyed}
+	if len(clients) > 1 {
+		w.keyed = warlock.NewQuorumKeyed(clients, keyPrefix, load.TTL, w.opts...)
+	} else {
+		w.keyed = warlock.NewKeyed(w.client, keyPrefix, load.TTL, w.opts...)
+	}
+	return w
 }
 
 const keyPrefix = "lock:"
 
 type warlocks struct {
-	client *redis.Client
+	client redis.UniversalClient
 	load   Load
 	opts   []warlock.Option
 	keyed  *warlock.Keyed
@@ -70,6 +73,6 @@ func (w *warlocks) Do(ctx context.Context, id string, work func()) {
 
 func (w *warlocks) Hold(id string) (release func() (lost bool), err error) {
 	ctx := context.Background()
-	l, err := warlock.Acquire(ctx, w.client, keyPrefix+id, w.load.TTL, w.opts...)
-	return func() bool { return errors.Is(l.Release(ctx), warlock.ErrLeaseLost) }, err
+	release = func() bool { return errors.Is(w.keyed.UnlockContext(ctx, id), warlock.ErrLeaseLost) }
+	return release, w.keyed.LockContext(ctx, id)
 }

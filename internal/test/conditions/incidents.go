@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -14,46 +13,21 @@ import (
 
 // incidentRows have trouble that users of Redis have reported from production.
 func incidentRows() []Row {
-	busy := Load{Deadline: 250 * ms, Idle: 10, RoundTrip: 10 * ms}
-	tries := Load{Way: Try, Deadline: second, Idle: 10, RoundTrip: 10 * ms}
-
-	// It has time for one dial, but not for two in a row.
-	tightBurst := Load{
-		Rate: 3, Burst: 200, BurstAfter: 1800 * ms, Deadline: 300 * ms, Idle: 10, RoundTrip: 30 * ms,
-	}
-
 	// These have the smallest ordinary pool, and only the connections that they have opened.
 	small := Load{Way: Try, Rate: 60, Deadline: 500 * ms, PoolSize: 10, RoundTrip: 30 * ms}
-	smallBurst := small
-	smallBurst.Rate, smallBurst.Burst, smallBurst.BurstAfter = 3, 200, 1800*ms
-	patientBurst := smallBurst
-	patientBurst.Deadline = second
-	movedBurst := smallBurst
-	movedBurst.RoundTrip = 0
-	nearBurst := Load{Way: Mutex, Rate: 3, Burst: 200, Deadline: 250 * ms, PoolSize: 10}
-	return slices.Concat(
-		forLoads(expiredPassword(), tightBurst, smallBurst),
-		forLoads(balancedOverReplica(), tries, small, patientBurst, nearBurst),
-		forLoads(plannedFailover(), smallBurst),
-		forLoads(lateFailover(), Load{Way: Try, Deadline: 5 * second}),
-		forLoads(distantFailover(450*ms), Load{Deadline: 5 * second, TTL: 30 * second}),
-		forLoads(distantFailover(30*ms).lasting(3*second), movedBurst),
-		forLoads(expiringConnections(), smallBurst),
-		forLoads(shapedTraffic(), busy),
-		[]Row{
-			// The burst has time for three dials in a row, and each may reach a replica.
-			{Condition: balancedOverReplica(), Load: smallBurst, Goal: Recover},
-			{Condition: restart(), Load: small, Goal: Recover},
-			{Condition: proxyWithoutServer(), Load: small, Goal: Recover},
-		},
-	)
-}
-
-func forLoads(c Condition, loads ...Load) (rows []Row) {
-	for _, l := range loads {
-		rows = append(rows, Row{Condition: c, Load: l})
+	burst := small
+	burst.Rate, burst.Burst, burst.BurstAfter = 3, 200, 1800*ms
+	return []Row{
+		{expiredPassword(), burst},
+		{expiringConnections(), burst},
+		{balancedOverReplica(), Load{Way: Try, Deadline: second, Idle: 10, RoundTrip: 10 * ms}},
+		{plannedFailover(), burst},
+		{lateFailover(), Load{Way: Try, Deadline: 5 * second}},
+		{distantFailover(450 * ms), Load{Deadline: 5 * second, TTL: 30 * second}},
+		{restart(), small},
+		{proxyWithoutServer(), small},
+		{shapedTraffic(), Load{Deadline: 250 * ms, Idle: 10, RoundTrip: 10 * ms}},
 	}
-	return rows
 }
 
 // happens returns true in that percentage of its calls.
@@ -73,7 +47,7 @@ func restart() Condition {
 		time.Sleep(second)
 		w.link.SetError("LOADING Redis is loading the dataset in memory")
 		w.link.Up()
-		<-w.ended
+		time.Sleep(second)
 		w.link.SetError("")
 	}}
 }

@@ -18,18 +18,17 @@ const (
 	Try   Way = "Try"   // Keyed.TryLockContext
 )
 
-// A Load describes the processes of a service. Each call locks an ID and works for 2 ms. Each
+// A Load describes the processes of a service. Each call locks a new ID and works for 2 ms. Each
 // process also holds some locks throughout, and sends a GET of its own 20 times a second.
 type Load struct {
 	Way        Way           // Keyed by default
 	Rate       int           // calls a second, of all processes together; 200 by default
-	RateAfter  int           // the same once the trouble has ended; Rate by default
 	Burst      int           // further calls that one process makes at once
 	BurstAfter time.Duration // the time from the beginning of the trouble to the burst
 	Deadline   time.Duration // of each call, or 0 for none
-	IDs        int           // how many the calls choose from, or 0 if each has a new one
 
 	Processes int           // 1 by default
+	Servers   int           // 1 by default; more are a quorum, whose way is Keyed or Try
 	TTL       time.Duration // 10 s by default
 	Holds     int           // locks that each process holds; 3 by default
 	Replicas  int           // for WithReplicas
@@ -39,19 +38,21 @@ type Load struct {
 	IdlePipelines int // the same for the pool for pipelines
 
 	RoundTrip  time.Duration // 1 ms by default; a dial takes two
-	ScriptTime time.Duration // of the server; 30 µs by default
+	ScriptTime time.Duration // of the server; usualScriptTime by default
 }
+
+const usualScriptTime = 30 * time.Microsecond
 
 func (l Load) withDefaults() Load {
 	l.Way = cmp.Or(l.Way, Keyed)
 	l.Rate = cmp.Or(l.Rate, 200)
-	l.RateAfter = cmp.Or(l.RateAfter, l.Rate)
 	l.Processes = cmp.Or(l.Processes, 1)
+	l.Servers = cmp.Or(l.Servers, 1)
 	l.TTL = cmp.Or(l.TTL, 10*time.Second)
 	l.Holds = cmp.Or(l.Holds, 3)
 	l.PoolSize = cmp.Or(l.PoolSize, 40)
 	l.RoundTrip = cmp.Or(l.RoundTrip, time.Millisecond)
-	l.ScriptTime = cmp.Or(l.ScriptTime, 30*time.Microsecond)
+	l.ScriptTime = cmp.Or(l.ScriptTime, usualScriptTime)
 	return l
 }
 
@@ -64,12 +65,11 @@ func (l Load) String() string {
 			parts = append(parts, fmt.Sprintf(format, value))
 		}
 	}
-	add("then %d/s", l.RateAfter)
 	add("burst %d", l.Burst)
 	add("after %v", l.BurstAfter)
 	add("deadline %v", l.Deadline)
-	add("%d IDs", l.IDs)
 	add("%d processes", l.Processes)
+	add("quorum of %d", l.Servers)
 	add("TTL %v", l.TTL)
 	add("%d held", l.Holds)
 	add("pool %d", l.PoolSize)

@@ -2,12 +2,10 @@
 //
 // Each [Row] of the [Table] is a load and a condition. [Run] runs one for a [Contender], and
 // returns a [Cell]. The tests of this package hold a few rows to fixed bounds. The command in
-// dev/conditions runs them all, and compares the checkout with the last release and with
-// redislock. It builds this package against that release too.
+// dev/conditions runs them all, and compares the checkout with redislock.
 package conditions
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -42,8 +40,8 @@ type world struct {
 	Load
 	condition Condition
 	t         *testing.T
-	server    *redistest.Server
-	link      *redistest.Link
+	hosts     []host
+	host      // the first, which most conditions affect alone
 	log       *slog.Logger
 
 	begun, ended chan struct{} // closed when the trouble does so
@@ -59,29 +57,30 @@ type world struct {
 	getTime time.Duration // of all those
 }
 
-// A process is a client and its locks.
+// A process is a client for each server, and its locks.
 type process struct {
-	client   *redis.Client
+	client   *redis.Client // of the first server, which the program uses too
 	locks    Locks
 	releases []func() (lost bool)
 }
 
-// Run runs r on s, which may be a server in a bubble or a real one. seed chooses the times of the
-// calls and the condition's random delays. ok is false if the contender cannot run r.
-func Run(
-	t *testing.T, s *redistest.Server, r Row, contender Contender, seed uint64,
-) (_ Cell, ok bool) {
+// Run runs r, in virtual time if it is called in a bubble. seed chooses the times of the calls and
+// the condition's random delays.
+func Run(t *testing.T, r Row, contender Contender, seed uint64) Cell {
 	w := &world{
-		Load: r.Load.withDefaults(), condition: r.Condition, t: t, server: s,
-		link: cmp.Or(s.Link, new(redistest.Link)), log: slog.New(slog.DiscardHandler),
+		Load: r.Load.withDefaults(), condition: r.Condition, t: t, log: slog.New(slog.DiscardHandler),
 		begun: make(chan struct{}), ended: make(chan struct{}), random: rand.New(rand.NewPCG(seed, 1)),
 	}
-	w.setUpLink()
+	for range w.Servers {
+		w.hosts = append(w.hosts, startHost(t, w.Load))
+	}
+	w.host = w.hosts[0]
+	if w.Servers > 1 {
+		time.Sleep(w.TTL + 2*time.Second) // a server that has just started does not vote
+	}
 	processes := make([]*process, w.Processes)
 	for i := range processes {
-		if processes[i] = w.startProcess(contender); processes[i] == nil {
-			return Cell{}, false
-		}
+		processes[i] = w.startProcess(contender)
 	}
 	begin := time.Now().Add(leadTime)
 	end := begin.Add(w.condition.length())
@@ -99,43 +98,35 @@ func Run(
 			}
 		}
 	}
-	return cell, true
+	return cell
 }
 
-// setUpLink makes the link stand in for distance, and in a bubble also for the server's speed.
-func (w *world) setUpLink() {
-	w.t.Cleanup(w.link.Down)
-	w.link.SetDialRoundTrips(2)
-	w.link.SetReplicas(w.Replicas)
-	if redistest.InVirtualTime() {
-		w.link.SetScriptTime(w.ScriptTime)
-	}
-	if redistest.InVirtualTime() || w.RoundTrip > time.Millisecond {
-		w.link.SetDelay(w.RoundTrip / 2)
-	}
-}
-
-// startProcess returns a process that has loaded its scripts and taken its leases, or nil.
-func (w *world) startProcess(contender Contender) *process {
+// newClient returns a client of h, as the condition wants it.
+func (w *world) newClient(h host) *redis.Client {
 	o := &redis.Options{
-		Addr: w.server.Addr, Dialer: w.server.Dial, PoolSize: w.PoolSize,
+		Addr: h.server.Addr, Dialer: h.dial, PoolSize: w.PoolSize,
 		// go-redis retries this handshake under a mutex, which can stall a bubble.
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-	}
-	if w.server.Link == nil {
-		o.Dialer = w.link.Dialer(w.server.Dial)
 	}
 	if w.condition.configure != nil {
 		w.condition.configure(w, o)
 	}
-	p := &process{client: redis.NewClient(o)}
-	w.t.Cleanup(func() { _ = p.client.Close() })
+	client := redis.NewClient(o)
+	w.t.Cleanup(func() { _ = client.Close() })
 	if w.condition.hook != nil {
-		p.client.AddHook(w.condition.hook(w))
+		client.AddHook(w.condition.hook(w))
 	}
-	if p.locks = contender(p.client, w.Load, w.log); p.locks == nil {
-		return nil
+	return client
+}
+
+// startProcess returns a process that has loaded its scripts and taken its leases.
+func (w *world) startProcess(contender Contender) *process {
+	p := &process{client: w.newClient(w.host)}
+	clients := []redis.UniversalClient{p.client}
+	for _, h := range w.hosts[1:] {
+		clients = append(clients, w.newClient(h))
 	}
+	p.locks = contender(clients, w.Load, w.log)
 	for range 3 {
 		p.locks.Do(context.Background(), w.newID(), func() {})
 	}
@@ -183,16 +174,10 @@ func isClosed(c <-chan struct{}) bool {
 // offer starts calls at random times until end.
 func (w *world) offer(processes []*process, random *rand.Rand, end time.Time) {
 	for next := time.Now(); next.Before(end); {
-		id := w.newID()
-		if w.IDs > 0 {
-			id = fmt.Sprint("shared:", random.IntN(w.IDs))
-		}
-		w.startCall(processes[random.IntN(len(processes))], id)
+		w.startCall(processes[random.IntN(len(processes))], w.newID())
 		rate := w.Rate
 		if w.isTroubled() {
 			rate *= max(w.condition.factor, 1)
-		} else if isClosed(w.ended) {
-			rate = w.RateAfter
 		}
 		next = next.Add(1 + time.Duration(random.ExpFloat64()*float64(time.Second)/float64(rate)))
 		time.Sleep(time.Until(next))

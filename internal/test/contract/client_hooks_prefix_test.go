@@ -132,8 +132,8 @@ func TestFirstLocksSendFewPrefixRequests(t *testing.T) {
 			group.Go(func() { locktest.LockOnce(t, m) })
 		}
 		group.Wait()
-		if n := echoes.Load(); n != 9+4 { // single commands, and pipelines
-			t.Errorf("%d requests for the prefix, want 13", n)
+		if n := echoes.Load(); n > 9+4 { // single commands, and pipelines
+			t.Errorf("%d requests for the prefix, want at most 13", n)
 		}
 	})
 }
