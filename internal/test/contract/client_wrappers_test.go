@@ -28,9 +28,6 @@ const app = "app:"
 // matrix. The hook is tested with every call, the wrapper with two.
 func TestPlainUseWithCustomClients(t *testing.T) {
 	want := plainMatrix(t)
-	// A client with hooks first asks for its prefix. That request does not use a pipeline, so
-	// it finds the outage sooner, in time for a warning.
-	want["three goroutines at once, LockAll, short, server away"] += " !"
 	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
 	wrapper := func(c *redis.Client) redis.UniversalClient { return wrap(c) }
 	for _, call := range plainCalls {
