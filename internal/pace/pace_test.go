@@ -37,9 +37,9 @@ func TestLimitIsRateTimesTime(t *testing.T) {
 		share    Share
 		want     int
 	}{
-		{500 * ms, Call, 0}, // the reply would be too late
-		{900 * ms, Call, 61},
-		{2 * time.Second, Ballot, 51},
+		{800 * ms, Call, 0}, // the reply might be too late
+		{1200 * ms, Call, 81},
+		{3 * time.Second, Ballot, 76},
 		{time.Minute, Call, 101},
 		{math.MaxInt64, Call, 101},
 	} {
