@@ -90,7 +90,7 @@ func (r *rowRun) faults() []string {
 	return judge(conditions.Table[r.index], combine(r.cells[0]), yardstick)
 }
 
-// report waits for the cells, prints them, and adds them to totals. It returns the number of faults.
+// report waits for the cells, prints them, and adds them to totals. It counts the faults.
 func (r *rowRun) report(out io.Writer, totals []total) int {
 	r.done.Wait()
 	fmt.Fprintln(out, conditions.Table[r.index].Name())

@@ -77,7 +77,10 @@ type total struct {
 }
 
 func (t total) plus(c conditions.Cell) total {
-	return total{rows: t.rows + 1, served: t.served + c.Served, failedGets: t.failedGets + c.FailedGets}
+	t.rows++
+	t.served += c.Served
+	t.failedGets += c.FailedGets
+	return t
 }
 
 func (t total) String() string {
