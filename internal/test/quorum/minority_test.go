@@ -30,8 +30,9 @@ func TestExitLeavesAVoteOnAMinority(t *testing.T) {
 		exiting, next := s.contender(t), s.contender(t)
 		s[0].Do("SET", key, "other", "PX", "10")
 		s[1].Do("SET", key, "other", "PX", "10")
+		setRTT(0, ms, exiting) // or the try may be refused before the last request has left
 		setRTT(2, trip, exiting)
-		takes(t, 0, "the try", refused(exiting.TryLockContext))
+		takes(t, ms, "the try", refused(exiting.TryLockContext))
 		time.Sleep(trip / 2)
 		vote, expires := s.holder(2), time.Now().Add(ttl)
 		if vote == "" {
