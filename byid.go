@@ -15,10 +15,6 @@ import (
 // SET key id NX PX ttl. For a quorum lock, call it for each server.
 //
 // If the holder is still running, it finds its lease lost at the next renewal.
-// There is one exception: if a server or proxy runs a delayed copy of the
-// holder's acquire request after Release, the lease comes back. The holder then
-// does not notice that others held the lock in between, but its fencing token is
-// lower than theirs.
 //
 // Goroutines that share the holder's Mutex, RWMutex, Keyed or Semaphore still wait
 // for it to unlock. See [WithMaxHold].

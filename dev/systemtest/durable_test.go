@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -118,4 +119,38 @@ func attach(t *testing.T, master, replica *redistest.Server) {
 	}, "the node becomes a replica")
 	// Until it knows all slots, it would report a cluster without masters to clients.
 	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replica) }, "it knows all slots")
+}
+
+// A renewal counts only if the replica has it, even if the key already lasts longer.
+func TestRenewalThatChangesNothingNeedsTheReplica(t *testing.T) {
+	for name, opts := range map[string][]warlock.Option{
+		"writer": nil, "reader": {warlock.WithShared()}, "permit": {warlock.WithLimit(2)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const ttl = time.Minute
+			master, replicas := redistest.StartReplicated(t, 1)
+			client := master.Client()
+			l := acquireDurably(t, client, ttl, append(opts, warlock.WithReplicas(1)))
+			if err := warlock.Extend(t.Context(), master.Admin, "job", l.ID(), time.Hour); err != nil {
+				t.Fatal(err)
+			}
+			master.AwaitReplicas(1)
+			replicas[0].Pause()
+			if err := l.Extend(t.Context(), ttl); !errors.Is(err, warlock.ErrNotDurable) {
+				t.Errorf("the renewal returned %v, want ErrNotDurable", err)
+			}
+			_ = l.Release(t.Context())
+		})
+	}
+}
+
+// acquireDurably acquires "job", however long the replica takes.
+func acquireDurably(
+	t *testing.T, client *redis.Client, ttl time.Duration, opts []warlock.Option,
+) (l *warlock.Lock) {
+	redistest.Eventually(t, func() bool {
+		l, _ = warlock.Acquire(t.Context(), client, "job", ttl, opts...)
+		return l != nil
+	}, "the replica has the lock")
+	return l
 }

@@ -9,6 +9,7 @@
 //     open or test connections.
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A script for a lock only grants if its keys have the client's one prefix: see prefix.go.
+//  4. A script runs in the client's own database, whichever connection it gets: see database.go.
 //
 // assumptions.go lists what the package relies on that go-redis does not promise.
 package driver
@@ -86,7 +87,9 @@ type PubSub interface {
 //
 //go:noinline
 func New(client Redis, naming *Naming) Driver {
-	a := &adapter{client: client.(redis.UniversalClient), naming: &naming.known}
+	a := &adapter{
+		client: client.(redis.UniversalClient), naming: &naming.known, database: &naming.database,
+	}
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		a.single = c
@@ -108,8 +111,10 @@ type adapter struct {
 	dials   throttle // see Unreachable
 
 	hadOwnError atomic.Bool // a command has failed with what may be a hook's error; see mayRefuse
+	mayNotWrite atomic.Bool // the server has rejected locate.lua; see learnDatabase
 
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
+	database            *atomic.Value           // see learnDatabase; likewise
 	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
 }
 

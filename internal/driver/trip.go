@@ -45,15 +45,14 @@ func (a *adapter) run(ctx context.Context, t *Trip) (results []Result) {
 	first := &t.Scripts[0]
 	n, ready, err := a.prepare(ctx, t)
 	if err != nil {
-		results = FailAll(len(t.Scripts), NotSent(err))
-		if IsServerError(err) && t.Wait == nil { // it may concern only the first key
-			clear(results[1:])
-		}
-		return results
+		return t.notSent(err)
 	}
-	switch {
-	case !ready || !t.Watcher.Begin(ctx):
+	if !ready || !t.Watcher.Begin(ctx) {
 		return make([]Result, len(t.Scripts))
+	}
+	switch n.db, err = a.learnDatabase(ctx, t, n); {
+	case err != nil:
+		results = t.notSent(err)
 	case t.Pool == MainPool:
 		results = append(t.space[:0], a.process(ctx, first.Key(), first.build(ctx, n)))
 	case t.Wait != nil && a.cluster != nil:
@@ -62,6 +61,15 @@ func (a *adapter) run(ctx context.Context, t *Trip) (results []Result) {
 		results = a.exec(ctx, a.client, n, t.Scripts, t.Wait)
 	}
 	t.Watcher.End(results[0])
+	return results
+}
+
+// notSent returns the results of t after a question about its first script has failed with err.
+func (t *Trip) notSent(err error) []Result {
+	results := FailAll(len(t.Scripts), NotSent(err))
+	if IsServerError(err) && !redis.IsReadOnlyError(err) && t.Wait == nil {
+		clear(results[1:]) // it may concern only the first key
+	}
 	return results
 }
 

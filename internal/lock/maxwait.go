@@ -29,6 +29,18 @@ type maxWaitError time.Duration
 
 func (e maxWaitError) Error() string { return "wait timed out after " + time.Duration(e).String() }
 
+// mayStart reports whether w's context has not ended. If MaxWait has ended it, w has had no time
+// to ask, and must not report a busy lock.
+func (w *waiter) mayStart() bool {
+	if w.ctx.Err() == nil {
+		return true
+	}
+	if _, timedOut := context.Cause(w.ctx).(maxWaitError); timedOut {
+		w.result.err = errCutShort
+	}
+	return false
+}
+
 // A maxWaitContext is a context that MaxWait cancels. Its Deadline method does not say so, because
 // go-redis would then close the connection of a request in flight.
 type maxWaitContext struct {

@@ -17,7 +17,7 @@ func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	if end := waitDeadline(w.ctx); !end.IsZero() {
 		w.end, w.length = end, time.Until(end)
 	}
-	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
+	if w.mayStart() && c.acquire(w.ctx, w) {
 		return w.result.hold, nil
 	}
 	return nil, c.callError(w)
@@ -129,7 +129,7 @@ func (c caller) attemptTimeout() time.Duration {
 // attempt is acquire without waiting for other holders. It needs a timeout, because a connection
 // may hang.
 func (c caller) attempt(w *waiter, timeout time.Duration) bool {
-	if w.ctx.Err() != nil {
+	if !w.mayStart() {
 		return false
 	}
 	ctx := w.ctx

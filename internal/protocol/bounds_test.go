@@ -23,8 +23,8 @@ type work struct {
 // commands whose cost is proportional to their elements, up to a log factor.
 const metered = `
 local server, commands, elements = redis, 0, 0
-local known = ' DEL GET HDEL HGET HMGET HSET PEXPIRE PTTL PUBLISH PUBSUB SET TIME UNLINK ZADD ' ..
-  'ZCARD ZCOUNT ZRANGE ZRANGEBYSCORE ZRANK ZREM ZREVRANGEBYSCORE ZSCORE '
+local known = ' DEL GET HDEL HGET HMGET HSET PEXPIRE PTTL PUBLISH PUBSUB SELECT SET TIME UNLINK ' ..
+  'ZADD ZCARD ZCOUNT ZRANGE ZRANGEBYSCORE ZRANK ZREM ZREVRANGEBYSCORE ZSCORE '
 local function size(key)
   local length = ({zset = 'ZCARD', hash = 'HLEN'})[server.call('TYPE', key).ok]
   return length and server.call(length, key) or 0
@@ -54,7 +54,7 @@ return reply`
 func meteredClient(s *redistest.Server) *redis.Client {
 	client := s.Client()
 	redistest.ChangeScripts(client, func(source string) string {
-		if source == "return KEYS[1]" { // the client asks for its prefix
+		if redistest.IsEchoSource(source) {
 			return source
 		}
 		return strings.Replace(metered, "SCRIPT", source, 1)
@@ -83,9 +83,9 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 var (
 	maxForOneLock = work{417, 1416}
 	maxForInspect = work{36, 14074}
-	maxForBatch   = work{321, 962}
+	maxForBatch   = work{322, 964}
 
-	maxForRenewals = work{321, 770} // a batch of aged leases: two more PEXPIREs each
+	maxForRenewals = work{322, 772} // a batch of aged leases: two more PEXPIREs each
 )
 
 func checkWork(t *testing.T, what string, all []work, limit work) {

@@ -62,11 +62,16 @@ func HandedOffID(id string, fence int64) string {
 // MinHoldID returns the ID that keeps the lock during the minimum hold after id
 // is released. It must agree with minhold.lua.
 func MinHoldID(id string) string {
-	unique, _, _ := strings.Cut(id, labelSeparator)
-	if !isUniquePart(unique) { // in another program's ID, a 0 could name a different lease
+	if !isOwnID(id) { // in another program's ID, a 0 could name a different lease
 		return id
 	}
 	return strings.Replace(id, ":", ":0", 1)
+}
+
+// isOwnID reports whether this library has made id.
+func isOwnID(id string) bool {
+	unique, _, _ := strings.Cut(id, labelSeparator)
+	return isUniquePart(unique)
 }
 
 func withFlag(id, flag string) string {

@@ -37,11 +37,25 @@ const keyCount = 6 // the lock's key and its companions
 // ErrBadKey means that a key or an ID cannot be used for a lock.
 var ErrBadKey = errors.New("warlock: unusable key")
 
+// maxKey is the longest key, in bytes. Each request repeats the key up to twelve times.
+const maxKey = 128 << 10
+
+// CheckSize returns an ErrBadKey if text is too long for a key. what says what it is.
+func CheckSize(what, text string) error {
+	if len(text) > maxKey {
+		return fmt.Errorf("%w: the %s %s is longer than 128 KiB", ErrBadKey, what, Quote(text))
+	}
+	return nil
+}
+
 // keys returns the lock's key and its companions, in the order of lock.lua. The
 // error wraps ErrBadKey.
 func keys(key string) (names [keyCount]string, err error) {
 	if key == "" {
 		return names, fmt.Errorf("%w: the key is empty", ErrBadKey)
+	}
+	if err := CheckSize("key", key); err != nil {
+		return names, err
 	}
 	if c := companionOf(key); c != "" {
 		return names, fmt.Errorf("%w: the key %s has the name of another lock's %s: "+

@@ -20,12 +20,12 @@ func TestRefusalRunsFewCommands(t *testing.T) {
 		}
 		for _, c := range []struct {
 			state, try string
-			want       int // in the script
+			want       int // in the script, with its SELECT
 		}{
-			{"try a:1", "try b:1", 3},
-			{"try a:1; acquire a:2", "try b:1 read", 3},
-			{"try a:1 read", "try b:1", 7},
-			{"try a:1 permit=1; acquire a:2 permit=1", "try b:1 permit=1", 7},
+			{"try a:1", "try b:1", 4},
+			{"try a:1; acquire a:2", "try b:1 read", 4},
+			{"try a:1 read", "try b:1", 8},
+			{"try a:1 permit=1; acquire a:2 permit=1", "try b:1 permit=1", 8},
 		} {
 			for command := range strings.SplitSeq("FLUSHALL; "+c.state, "; ") {
 				p.do(command)

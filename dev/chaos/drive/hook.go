@@ -128,10 +128,10 @@ func (h *Hook) requests(script Script, words []any) (requests []*checker.Request
 		return nil
 	}
 	if script.OneKey { // it has no expected keys
-		return []*checker.Request{h.oneKey(words[firstKey], words[firstKey+1:])}
+		return []*checker.Request{h.oneKey(words[firstKey], words[firstKey+1:len(words)-1])}
 	}
 	keys := words[keyCount].(int)
-	all := words[firstKey+keys : len(words)-1]
+	all := words[firstKey+keys : len(words)-2] // without the database and the expected keys
 	if !script.MultiKey {
 		return []*checker.Request{h.single(script, words[firstKey], all)}
 	}

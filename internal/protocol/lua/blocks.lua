@@ -8,6 +8,7 @@
 -- waiters with the latest deadlines.
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 --include time.lua
 --include util.lua

@@ -20,6 +20,7 @@
 -- for each waiter that may be dead, up to 2 * ARGV[1] entries in total.
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 --include time.lua
 --include util.lua

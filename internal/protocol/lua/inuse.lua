@@ -8,6 +8,7 @@
 -- reply    1 if recorded, 0 if the ID does not hold the lock
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 --include util.lua
 --include share.lua

@@ -11,8 +11,8 @@
 -- KEYS[6]  deadlines  Sorted set: waiter IDs, scored by the time after which the
 --                     waiter is considered dead (ms, server time).
 --
--- The last argument is always EXPECTED_KEYS (see checkkeys.lua). It is removed here,
--- so the scripts' headers do not list it.
+-- The last two arguments are always DB (see select.lua) and EXPECTED_KEYS (see
+-- checkkeys.lua). They are removed here, so the scripts' headers do not list them.
 --
 -- Other programs can write to these keys, so:
 --  1. Scripts check the range of every number that they read from a key.
@@ -20,8 +20,9 @@
 --  3. The readers set is ignored unless the lock's value is a marker.
 
 local redis, KEYS, ARGV = redis, KEYS, ARGV -- locals are faster
-local EXPECTED_KEYS = ARGV[#ARGV]
-ARGV[#ARGV] = nil
+local argc = #ARGV
+local DB, EXPECTED_KEYS = ARGV[argc - 1], ARGV[argc]
+ARGV[argc], ARGV[argc - 1] = nil, nil
 
 local LOCK, FENCE, QUEUE, WAITERS, READERS, DEADLINES = unpack(KEYS)
 local READ_MARKER = 'warlock:readers'

@@ -7,7 +7,8 @@
 -- ARGV[3]  how many waiters to wake: 2, or 1 on a voter, where two waiters
 --          would split the vote
 -- reply    1: the lock expires after ARGV[2], or later if others share it
---          0: the ID did not hold the lock, and was removed from the queue
+--          0: the ID did not hold the lock, and was removed from the queue; or it
+--             had lost the lock in between (see byid.lua)
 --
 -- There is no hand-off. If the lock now expires sooner than before, the first
 -- waiters are woken (see leave.lua).
@@ -20,12 +21,14 @@ local ID, REMAINING, WAKE_COUNT = ARGV[1], ARGV[2], tonumber(ARGV[3])
 local MIN_HOLD_ID = string.gsub(ID, ':', ':0', 1)
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 --include time.lua
 --include util.lua
 --include waiters.lua
 --include share.lua
 --include leave.lua
+--include byid.lua
 
 local holder = redis.call('GET', LOCK)
 local ttl_before = redis.call('PTTL', LOCK)
@@ -47,4 +50,4 @@ extend(FENCE, int(REMAINING + FENCE_LIFETIME))
 if redis.call('PTTL', LOCK) < ttl_before then
   wake_early(now, SMALL_BATCH, WAKE_COUNT)
 end
-return 1
+return was_released_by_id(ID) and 0 or 1

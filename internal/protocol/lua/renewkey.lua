@@ -5,11 +5,15 @@
 -- ARGV[1]  the minimum TTL of the key (ms)
 -- ARGV[2]  the lock's expected value, or the ID that must be in the readers
 --          set; empty for the fence, whose value is not checked
--- ARGV[3]  "r" if the key is the readers set, otherwise omitted
+-- ARGV[3]  "r" if the key is the readers set, otherwise omitted. The database comes
+--          last, and is ignored: a cluster has only one
 -- reply    1 if renewed, 0 if the ID does not hold the lock
 --
 -- The ZREM before each "return 0" fails on a replica, whose data may be stale.
 -- On a string key it fails with WRONGTYPE, which the client treats like 0.
+
+--include util.lua
+--include rewrite.lua
 
 local KEY, TTL, EXPECTED, MODE = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 
@@ -20,12 +24,10 @@ if MODE == 'r' then
   end
   local time = redis.call('TIME')
   local deadline = time[1] * 1000 + math.floor(time[2] / 1000) + TTL
-  redis.call('ZADD', KEY, 'GT', string.format('%.0f', deadline), EXPECTED)
+  redis.call('ZADD', KEY, 'GT', int(deadline), EXPECTED)
 elseif EXPECTED ~= '' and redis.call('GET', KEY) ~= EXPECTED then
   redis.call('ZREM', KEY, '')
   return 0
 end
-if redis.call('PTTL', KEY) < tonumber(TTL) then
-  redis.call('PEXPIRE', KEY, TTL)
-end
+rewrite_ttl(KEY, redis.call('PTTL', KEY), TTL)
 return 1

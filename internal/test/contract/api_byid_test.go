@@ -3,10 +3,12 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -148,4 +150,49 @@ func TestReleaseOfASimilarID(t *testing.T) {
 			t.Errorf("Release: %v, and %q has the lock", err, s.Get(locktest.Key))
 		}
 	})
+}
+
+// lockWithALateRequest locks f after a request that has had no reply. It returns that request.
+func lockWithALateRequest(
+	t *testing.T, s *redistest.Server, client *redis.Client, f locktest.Locker,
+) (late []any) {
+	cacheScripts(t, s)
+	client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
+		if late == nil && !redistest.IsEcho(script) {
+			late = slices.Clone(script.Args())
+			s.Link.FailNext(1, redistest.Disconnected)
+		}
+	}))
+	f.Lock()
+	return late
+}
+
+// A late request wins the lock again after a Release, and after other holders that were released by
+// ID too. The holder learns of the gap at its next renewal, or when it unlocks.
+func TestReleaseByIDOutlastsALateRequest(t *testing.T) {
+	const ttl = 9 * time.Second
+	for _, wait := range []time.Duration{0, ttl/3 + time.Millisecond} {
+		eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			client := s.Client(failFast)
+			f := newLocker(client, ttl)
+			late := lockWithALateRequest(t, s, client, f)
+			lease := f.Lease()
+			writes, _ := f.Process.Lock("renewed in the same batch")
+			writes.Lock()
+			defer writes.Unlock()
+			mustMatch(t, warlock.Release(t.Context(), s.Client(), locktest.Key, lease.ID()), nil)
+			next := mustAcquire(t, s.Client(), warlock.WithoutRenewal())
+			mustMatch(t, warlock.Release(t.Context(), s.Client(), locktest.Key, next.ID()), nil)
+			s.Do(late...)
+			if !holds(s, f) {
+				t.Fatal("the late request has not got the lock")
+			}
+			time.Sleep(wait)
+			if wait > 0 {
+				mustMatch(t, context.Cause(lease.Context()), warlock.ErrLeaseLost)
+			}
+			mustMatch(t, f.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+			redistest.Eventually(t, keyIsGone(s), "the lock is free")
+		})
+	}
 }

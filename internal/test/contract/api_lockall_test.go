@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -386,5 +388,29 @@ func TestLockAllGoroutineCount(t *testing.T) {
 			return next(ctx, cmds)
 		}})
 		use()
+	})
+}
+
+// A LockAll that fails releases its IDs with as few goroutines as an unlock.
+func TestFailedLockAllHasFewGoroutines(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const atOnce = 1024
+		s.Do("SET", locktest.Prefix+"last", "other")
+		ctx, cancel := context.WithCancel(t.Context())
+		k := locktest.NewKeyed(s, locktest.LongTTL)
+		done := goCall(ctx, lockAllCall(k, append(numberedIDs(2*atOnce), "last")...))
+		synctest.Wait()
+		s.Link.Freeze()
+		cancel()
+		synctest.Wait()
+		var stacks strings.Builder
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2)
+		if n := strings.Count(stacks.String(), ").unlockOrLog("); n == 0 || n > atOnce {
+			t.Errorf("%d goroutines release IDs, want 1 to %d", n, atOnce)
+		}
+		s.Link.Thaw()
+		mustMatch(t, <-done, context.Canceled)
+		s.Do("DEL", locktest.Prefix+"last")
+		locktest.AssertOnlyFences(t, s)
 	})
 }

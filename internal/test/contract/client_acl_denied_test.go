@@ -31,7 +31,7 @@ func TestDeniedAccessIsPermanent(t *testing.T) {
 		rules          []any
 		wantText       []string
 	}{
-		"no password":    {"", "", nil, []string{"unauthenticated", login}},
+		"no password":    {"", "", nil, []string{"NOAUTH", login}},
 		"wrong password": {"", "wrong", nil, []string{"WRONGPASS", login}},
 		"unknown user":   {"nobody", "secret", nil, []string{"WRONGPASS"}},
 		"scripts":        {"billing", "secret", []any{"-@scripting"}, []string{"NOPERM", "EVALSHA"}},

@@ -34,7 +34,7 @@ func TestOutageWhileLearningThePrefix(t *testing.T) {
 	})
 }
 
-// Only a client with hooks asks for its prefix, and only once.
+// A client asks for its database, and one with hooks for its prefix too, but only once.
 func TestRoundTripsForThePrefix(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const trip = 2 * time.Millisecond
@@ -46,7 +46,7 @@ func TestRoundTripsForThePrefix(t *testing.T) {
 		for i, c := range []struct {
 			client redis.UniversalClient
 			want   time.Duration
-		}{{plain, trip}, {hooked, 2 * trip}, {hooked, trip}} {
+		}{{plain, 2 * trip}, {plain, trip}, {hooked, 3 * trip}, {hooked, trip}} {
 			runtime.GC() // the prefix outlives the client's locks
 			began := time.Now()
 			l, err := warlock.TryAcquire(t.Context(), c.client, locktest.Key, time.Minute)
@@ -122,7 +122,7 @@ func TestFirstLocksSendFewPrefixRequests(t *testing.T) {
 		client := s.Client(func(o *redis.Options) { o.PoolSize = 20 })
 		var echoes atomic.Int64
 		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			if redistest.IsEcho(script) {
+			if redistest.IsEcho(script) && !redistest.AsksForDatabase(script) {
 				echoes.Add(1)
 			}
 		}))

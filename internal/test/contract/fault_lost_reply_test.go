@@ -18,7 +18,9 @@ func TestAcquireSurvivesLostReply(t *testing.T) {
 	for _, option := range []func(*redis.Options){retryAtOnce, failFast} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			cacheScripts(t, s)
-			m := warlock.NewMutex(s.Client(option), locktest.Key, locktest.LongTTL)
+			client := s.Client(option)
+			learnPrefix(t, client)
+			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 			s.Link.FailNext(1, redistest.Disconnected)
 			succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
 			if got, want := s.Get(locktest.Key), m.Lease().ID(); got != want {
@@ -36,7 +38,9 @@ func TestPromiseAbandonedAcquisitionIsReleased(t *testing.T) {
 	option := func(o *redis.Options) { o.MaxRetries, o.ReadTimeout = -1, readTimeout }
 	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		cacheScripts(t, s)
-		f := newLocker(s.Client(option), locktest.LongTTL)
+		client := s.Client(option)
+		learnPrefix(t, client)
+		f := newLocker(client, locktest.LongTTL)
 		for _, call := range []contextCall{f.LockContext, tryLockErr(f.TryLockContext)} {
 			s.Link.FailNext(1, redistest.Unanswered)
 			ctx, cancel := context.WithCancel(t.Context())

@@ -47,7 +47,7 @@ func wrap(client redis.UniversalClient) redistest.Wrapper {
 	return redistest.Wrapper{UniversalClient: client}
 }
 
-// learnPrefix makes a client learn its prefix now, not with its first lock.
+// learnPrefix makes a client learn its prefix and its database now, not with its first lock.
 func learnPrefix(t *testing.T, client redis.UniversalClient) {
 	t.Helper()
 	if _, err := warlock.Inspect(t.Context(), client, locktest.Key); err != nil {

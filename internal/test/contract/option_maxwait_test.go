@@ -305,3 +305,18 @@ func TestRecommendedMaxWait(t *testing.T) {
 		time.Sleep(time.Second) // for the withdrawal
 	})
 }
+
+// A limit that leaves no time for a request, as when it lacks its unit, means one attempt.
+func TestMaxWaitWithoutAUnit(t *testing.T) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		s.Link.SetDelay(time.Millisecond)
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithMaxWait(250))
+		mustMatch(t, f.Do(t.Context(), noWork), nil)
+		other := locktest.NewMutex(s, locktest.LongTTL)
+		locktest.Lock(t, other)
+		wantOnly(t, f.LockContext(t.Context()), warlock.ErrNotAcquired)
+		locktest.Unlock(t, other)
+		mustMatch(t, warlock.Do(t.Context(), s.Client(), locktest.Key, locktest.LongTTL, noWork,
+			warlock.WithMaxWait(250)), nil)
+	})
+}

@@ -140,3 +140,81 @@ func TestMinHoldSkipsFailedLockAll(t *testing.T) {
 		locktest.AssertOnlyFences(t, s)
 	})
 }
+
+// The hold lasts although the unlock never reaches Redis, however the lock was got.
+func TestMinHoldOutlastsACrash(t *testing.T) {
+	const ttl = minHold / 3
+	for name, lock := range map[string]func(*testing.T, *redistest.Server, locktest.Locker){
+		"a try":       func(_ *testing.T, _ *redistest.Server, f locktest.Locker) { f.TryLock() },
+		"a free lock": func(t *testing.T, _ *redistest.Server, f locktest.Locker) { f.Lock() },
+		"a hand-off": func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+			before := locktest.NewMutex(s, locktest.LongTTL)
+			before.Lock()
+			waiter := locktest.Begin(t, f.LockContext)
+			before.Unlock()
+			waiter.Succeeds()
+		},
+		"a second reader": func(t *testing.T, _ *redistest.Server, f locktest.Locker) {
+			f.Lock()
+			if f.IsReader() {
+				time.Sleep(time.Millisecond)
+				f.Lock()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				client := s.Client()
+				lock(t, s, newLocker(client, ttl, warlock.WithMinHold(minHold)))
+				_ = client.Close()
+				next := locktest.NewMutex(s, locktest.LongTTL)
+				locktest.Begin(t, next.LockContext).SucceedsAfter(minHold, minHold+time.Millisecond)
+				next.Unlock()
+			})
+		})
+	}
+}
+
+// Neither the release of a lost lease, nor the repeated one of an ID whose reply was lost, ends the
+// hold.
+func TestMinHoldOutlastsAnOutage(t *testing.T) {
+	const ttl, hold = time.Second, time.Minute
+	for _, outage := range []time.Duration{0, 2 * ttl} {
+		eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			cacheScripts(t, s)
+			client := s.Client(failFast)
+			learnPrefix(t, client)
+			f := newLocker(client, ttl, warlock.WithMinHold(hold))
+			s.Link.FailNext(1, redistest.Disconnected)
+			f.Lock()
+			end := time.Now().Add(hold)
+			s.Link.Down()
+			time.Sleep(outage)
+			f.Unlock()
+			s.Link.Up()
+			time.Sleep(time.Until(end) - time.Millisecond)
+			if s.Get(locktest.Key) == "" {
+				t.Errorf("after an outage of %v, the lock is free early", outage)
+			}
+			redistest.Within(t, 3*time.Millisecond, keyIsGone(s), "the hold ends")
+		})
+	}
+}
+
+// A waiter that is handed the lock, but has stopped, blocks it only for its TTL.
+func TestMinHoldSkipsADeadWaiter(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, link := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
+		holder.Lock()
+		m := warlock.NewMutex(link.Client(s), locktest.Key, time.Second, warlock.WithMinHold(time.Hour))
+		waiter := locktest.Begin(t, m.LockContext)
+		link.Freeze()
+		holder.Unlock()
+		if left := s.TTL(locktest.Key); left != time.Second {
+			t.Errorf("the waiter's grant lasts %v, want its TTL", left)
+		}
+		link.Thaw()
+		waiter.Succeeds()
+		m.Unlock()
+	})
+}

@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -184,12 +185,14 @@ func Contains(t testing.TB, text string, parts ...string) {
 	}
 }
 
-// AssertOnlyFences fails the test unless all remaining keys are fences with a TTL.
+// AssertOnlyFences fails the test unless all remaining keys are fences with a TTL, or
+// expiring records of a release by ID.
 func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
 		for _, k := range s.Keys() {
-			if !strings.HasSuffix(k, ":fence") || s.TTL(k) <= 0 {
+			isRecord := slices.Equal(s.Admin.HKeys(context.Background(), k).Val(), []string{"released"})
+			if !isRecord && !strings.HasSuffix(k, ":fence") || s.TTL(k) <= 0 {
 				return false
 			}
 		}

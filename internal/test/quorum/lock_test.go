@@ -332,3 +332,46 @@ func TestFirstBallotRefusesTriesThatPrecedeIt(t *testing.T) {
 		wantAfter(t, 0, "the second try is refused", second)
 	})
 }
+
+// A minimum hold lasts although the unlock never comes, for a try and after a hand-off.
+func TestMinHoldOutlastsACrash(t *testing.T) {
+	const hold = 3 * ttl
+	for _, waits := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, s servers) {
+			p, other := s.process(), s.process().mutex()
+			m := p.mutex(warlock.WithMinHold(hold))
+			if waits {
+				other.Lock()
+				waiter := locktest.Begin(t, m.LockContext)
+				s.wantWaiters(t, 1)
+				other.Unlock()
+				waiter.SucceedsAfter(0, time.Second)
+			} else if !m.TryLock() {
+				t.Fatal("the lock is busy")
+			}
+			for _, client := range p.clients {
+				_ = client.Close()
+			}
+			locktest.Begin(t, other.LockContext).SucceedsAfter(hold, hold+time.Second)
+			other.Unlock()
+		})
+	}
+}
+
+// A SELECT of the program's moves neither a lock nor a server's epoch.
+func TestSelectMovesNothing(t *testing.T) {
+	onRedis(t, func(t *testing.T, s servers) {
+		p := s.process()
+		for _, client := range p.clients {
+			client.Do(t.Context(), "SELECT", 5)
+		}
+		m := p.guardedMutex()
+		s.wantHolder(t, lock(t, m).ID())
+		m.Unlock()
+		for _, server := range s {
+			if info := server.Admin.Info(t.Context(), "keyspace").Val(); strings.Contains(info, "db5") {
+				t.Errorf("database 5 has keys: %q", info)
+			}
+		}
+	})
+}

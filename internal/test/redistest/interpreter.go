@@ -102,7 +102,7 @@ func (r *reusingRedis) Close() {
 // hook sees each command before miniredis does, and reports whether it has replied.
 func (r *reusingRedis) hook(c *server.Peer, name string, args ...string) bool {
 	switch {
-	case name == "MULTI" || name == "SELECT":
+	case name == "MULTI" || name == "SELECT" && len(args) > 0 && args[0] != "0" && args[0] != "-1":
 		r.stateful.Store(true)
 	case name == "EVAL" && len(args) > 0 && !strings.HasSuffix(args[0], loopTail):
 		r.remember(args[0])

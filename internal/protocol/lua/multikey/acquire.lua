@@ -6,6 +6,7 @@
 -- reply    one number per request: the fencing token, or 0 if it was skipped
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 --include time.lua
 --include multikey/grant.lua

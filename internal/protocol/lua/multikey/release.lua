@@ -9,6 +9,7 @@
 -- On the wrong server of a sharding proxy, it does not find the ID and skips it.
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 
 local replies, released = {}, {}

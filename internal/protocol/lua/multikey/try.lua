@@ -10,6 +10,7 @@
 --            3. refused: the holder's ID
 
 --include lock.lua
+--include select.lua
 --include checkkeys.lua
 --include time.lua
 --include multikey/grant.lua

@@ -16,6 +16,7 @@
 -- ARGV[2]  the expected record or mark
 -- ARGV[3]  the new record, or "" to only read
 -- ARGV[4]  the TTL of the record (ms), which every call refreshes
+-- ARGV[5]  the database, see select.lua
 -- reply    an array of 6
 --          1. the resulting record or mark
 --          2. the run ID, or "" if unknown
@@ -24,6 +25,8 @@
 --          5. the PUBLISH error, or ""
 --          6. the INFO error, or ""
 
+local DB = ARGV[5]
+--include select.lua
 --include voter/covers.lua
 
 local published = redis.pcall('PUBLISH', ARGV[1], '')

@@ -1,0 +1,32 @@
+-- locate.lua finds the connection's database. No command tells a script that, so it
+-- marks a key, looks for the mark in each database, and restores the key.
+--
+-- KEYS   a string comes last: a lock's fence, or a quorum's epoch record
+-- reply  the number as a string, or "" if this connection cannot select another
+
+local KEY, MARK = KEYS[#KEYS], 'warlock:here'
+
+if not string.find(redis.pcall('SELECT', '-1').err or '', 'out of range', 1, true) then
+  return ''
+end
+
+local value = redis.call('GET', KEY)
+if value then
+  redis.pcall('ZREM', KEY, '') -- at its memory limit, a server wants a removal first
+else
+  redis.call('DEL', KEY) -- likewise, and a denial must not leave the mark behind
+end
+redis.call('SET', KEY, MARK, 'KEEPTTL')
+
+local db = -1
+repeat
+  db = db + 1
+  redis.call('SELECT', db)
+until redis.pcall('GET', KEY) == MARK
+
+if value then
+  redis.call('SET', KEY, value, 'KEEPTTL')
+else
+  redis.call('DEL', KEY)
+end
+return tostring(db)
