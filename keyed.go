@@ -26,9 +26,9 @@ import (
 // script may serve many locks; a [redis.Hook] sees both. Renewals of locks that
 // were acquired together are spread over time, and need no goroutine per lock.
 //
-// An ID must be between 1 byte and 64 KiB long, and any braces in it must leave
-// the key with a usable hash tag. Given an invalid ID, methods that return an
-// error return [ErrBadKey], and the others panic with it.
+// An ID must not be empty. With the prefix it may have 128 KiB, and any braces in it
+// must leave the key with a usable hash tag. Given an invalid ID, methods that return
+// an error return [ErrBadKey], and the others panic with it.
 type Keyed struct {
 	table keyed.Table
 }

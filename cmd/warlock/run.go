@@ -313,7 +313,7 @@ func (r *runner) release(set *lockSet, signals chan os.Signal, o job.Outcome) (l
 	unlock, expiry := set.unlock, fmt.Sprint("within ", r.ttl)
 	if o.NotStarted && r.minHold > 0 {
 		unlock = set.unlockNow
-	} else if r.minHold > r.ttl { // a release that Redis has received extends the key
+	} else if r.minHold > r.ttl {
 		expiry += ", or when its minimum hold ends"
 	}
 	type answer struct{ lost, err error }

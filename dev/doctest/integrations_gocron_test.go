@@ -61,6 +61,14 @@ func TestGocronLocker(t *testing.T) {
 		s.at(30)
 		s.expectLog("warlock: release failed op=Unlock ")
 	})
+	runScenario(t, "a lost lease neither stops nor repeats the job", func(t *testing.T, s *scenario) {
+		startWithLocker(s, s.partitioned(), s.work("a", 30*time.Second))
+		s.at(20)
+		startWithLocker(s, s.Client(), s.work("b", time.Second))
+		s.at(70)
+		s.expect("0s a starts", "30s a finishes")
+		s.expectLog("lease lost while")
+	})
 	runScenario(t, "a job unlocks after Shutdown timed out", func(t *testing.T, s *scenario) {
 		s.start("a", startWithLocker(s, s.Client(), s.uncancelable("a", 55*time.Second)))
 		s.at(55)
@@ -72,6 +80,14 @@ func TestGocronElector(t *testing.T) {
 	testGocronWorks(t, startWithElector)
 	testGocronWithoutRedis(t, startWithElector)
 	testGocronShutdown(t, startWithElector)
+	runScenario(t, "a lost lease does not stop the job", func(t *testing.T, s *scenario) {
+		startWithElector(s, s.partitioned(), s.work("a", 30*time.Second))
+		s.at(20)
+		startWithElector(s, s.Client(), s.work("b", time.Second))
+		s.at(70)
+		s.expect("0s a starts", "20s b starts", "21s b finishes", "30s a finishes")
+		s.expectLog("lease lost while")
+	})
 	runScenario(t, "jobs of one tick all run", func(t *testing.T, s *scenario) {
 		startWithElector(s, s.Client(), s.work("x", 0), s.work("y", 0))
 		s.expect("0s x starts", "0s x finishes", "0s y starts", "0s y finishes")
@@ -107,14 +123,6 @@ func testGocronWorks(t *testing.T, start gocronProcess) {
 		s.at(70)
 		s.expect("0s a starts", "1s a finishes", "60s a starts", "61s a finishes")
 		s.expectLog()
-	})
-	runScenario(t, "a lost lease does not stop the job", func(t *testing.T, s *scenario) {
-		start(s, s.partitioned(), s.work("a", 30*time.Second))
-		s.at(20)
-		start(s, s.Client(), s.work("b", time.Second))
-		s.at(70)
-		s.expect("0s a starts", "20s b starts", "21s b finishes", "30s a finishes")
-		s.expectLog("lease lost while")
 	})
 }
 

@@ -104,8 +104,8 @@ func TestTimeForDials(t *testing.T) {
 	runCases(t, map[string]testCase{
 		"too short for a dial":              {dialsSlowly(0, 109), nil},
 		"enough for a dial":                 {dialsSlowly(0, 110), []string{"errors"}},
-		"too short for two, with a replica": {dialsSlowly(1, 213), nil},
-		"enough for two, with a replica":    {dialsSlowly(1, 214), []string{"errors"}},
+		"too short for two, with a replica": {dialsSlowly(1, 214), nil},
+		"enough for two, with a replica":    {dialsSlowly(1, 215), []string{"errors"}},
 		"enough for one, after an earlier reply": {func(h *builder) {
 			h.DialTime, h.ReplicaLag = 100*time.Millisecond, time.Millisecond
 			h.request(h.holds(1, 0, 1, 5, 10), Acquire, 0, Yes)

@@ -37,6 +37,9 @@ func (h *History) hurried(o *Op) bool {
 	if h.Servers > 0 && h.isCold(o) {
 		enough = h.roundTrips(coldQuorumTrips)
 	}
+	if h.isCold(o) { // it learns its database
+		enough += h.roundTrips(1)
+	}
 	if h.ReplicaLag > 0 && h.isCold(o) { // it dials to learn its prefix, and again for a pipeline
 		enough += h.DialTime
 	}

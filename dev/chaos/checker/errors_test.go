@@ -59,9 +59,9 @@ func TestExemptionsForErrUnavailable(t *testing.T) {
 			h.Servers = 3
 			reset(110)(h)
 		}, wrong},
-		"a cold quorum, in a hurry":       {quorum(1, 129), nil},
-		"a cold quorum, six round trips":  {quorum(1, 130), wrong},
-		"a warm quorum, in a hurry":       {quorum(2, 89), nil},
-		"a warm quorum, four round trips": {quorum(2, 90), wrong},
+		"a cold quorum, in a hurry":        {quorum(1, 149), nil},
+		"a cold quorum, seven round trips": {quorum(1, 150), wrong},
+		"a warm quorum, in a hurry":        {quorum(2, 89), nil},
+		"a warm quorum, four round trips":  {quorum(2, 90), wrong},
 	})
 }

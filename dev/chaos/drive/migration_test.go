@@ -79,7 +79,7 @@ func reportsOf(t *testing.T, halves []half) (reports []string) {
 		if r.id == "" {
 			key, value = "a", "warlock:readers"
 		}
-		cmd := redis.NewCmd(t.Context(), "evalsha", "hash", 1, key, int64(1000), value)
+		cmd := redis.NewCmd(t.Context(), "evalsha", "hash", 1, key, int64(1000), value, "")
 		cmd.SetVal(int64(1))
 		if r.refused {
 			cmd.SetVal(int64(0))
@@ -149,7 +149,7 @@ func migrating(source string) string {
 // migratingWithFailingLockKey is like migrating, but only the set of readers can be extended.
 func migratingWithFailingLockKey(source string) string {
 	if ScriptOf("eval", source).OneKey {
-		return "if not ARGV[3] then return redis.error_reply('ERR failed') end\n" + source
+		return "if ARGV[3] ~= 'r' then return redis.error_reply('ERR failed') end\n" + source
 	}
 	return migrating(source)
 }

@@ -402,14 +402,13 @@ func TestFailedLockAllHasFewGoroutines(t *testing.T) {
 		synctest.Wait()
 		s.Link.Freeze()
 		cancel()
-		synctest.Wait()
+		mustMatch(t, <-done, context.Canceled)
 		var stacks strings.Builder
 		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2)
 		if n := strings.Count(stacks.String(), ").unlockOrLog("); n == 0 || n > atOnce {
 			t.Errorf("%d goroutines release IDs, want 1 to %d", n, atOnce)
 		}
 		s.Link.Thaw()
-		mustMatch(t, <-done, context.Canceled)
 		s.Do("DEL", locktest.Prefix+"last")
 		locktest.AssertOnlyFences(t, s)
 	})
