@@ -332,8 +332,7 @@ func ExampleWithRetry() {
 		warlock.WithRetry(3, 5*time.Millisecond))
 	err = mu.LockContext(context.Background())
 	fmt.Println(errors.Is(err, warlock.ErrNotAcquired))
-	var busy *warlock.BusyError
-	if errors.As(err, &busy) {
+	if busy, ok := errors.AsType[*warlock.BusyError](err); ok {
 		fmt.Println(busy.Key, "is held by", busy.Owner)
 	}
 	// Output:

@@ -7,7 +7,7 @@ jobs:
       matrix:
         script: [run, release]
     runs-on: ubuntu-latest
-    container: golang:1.26 # Debian, as .ci/setup expects
+    container: golang:1.27 # Debian, as .ci/setup expects
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4

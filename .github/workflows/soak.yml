@@ -9,7 +9,7 @@ jobs:
   soak:
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26 # has gcc
+      image: golang:1.27 # has gcc
       options: --init # reaps the processes that faults kill
     timeout-minutes: 90
     steps:

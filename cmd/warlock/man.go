@@ -131,7 +131,7 @@ func (p *manualPage) macro(name string, args ...string) {
 
 // text writes paragraphs that are separated by blank lines.
 func (p *manualPage) text(text string) {
-	for _, line := range strings.Split(strings.TrimSpace(text), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
 		if line == "" {
 			p.macro("PP")
 		} else {
@@ -144,7 +144,7 @@ func (p *manualPage) text(text string) {
 func (p *manualPage) words(text string) {
 	const longest = 79
 	line := ""
-	for _, word := range strings.Fields(escapeRoff(text)) {
+	for word := range strings.FieldsSeq(escapeRoff(text)) {
 		if line != "" && len(line)+1+len(word) > longest {
 			p.raw(line)
 			line = ""
@@ -157,7 +157,7 @@ func (p *manualPage) words(text string) {
 // list writes a list of terms, followed by the text that is not indented.
 func (p *manualPage) list(text string) {
 	var after []string
-	for _, line := range strings.Split(strings.Trim(text, "\n"), "\n") {
+	for line := range strings.SplitSeq(strings.Trim(text, "\n"), "\n") {
 		item, ok := strings.CutPrefix(line, "  ")
 		if !ok {
 			after = append(after, line)
@@ -226,7 +226,7 @@ func (p *manualPage) examples(cmds []*cobra.Command) {
 		between = true
 		p.macro("nf")
 		p.macro("RS", "4")
-		for _, line := range strings.Split(strings.Trim(cmd.Example, "\n"), "\n") {
+		for line := range strings.SplitSeq(strings.Trim(cmd.Example, "\n"), "\n") {
 			p.raw(escapeRoff(strings.TrimPrefix(line, "  ")))
 		}
 		p.macro("RE")

@@ -65,7 +65,7 @@ func TestManualPassesLint(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), name, args...)
 			cmd.Stdin = strings.NewReader(text)
 			out, _ := cmd.CombinedOutput() // the status only reflects the warnings
-			for _, line := range strings.Split(strings.TrimSpace(string(out)), "\n") {
+			for line := range strings.SplitSeq(strings.TrimSpace(string(out)), "\n") {
 				if line != "" && !strings.Contains(line, "missing date") {
 					t.Errorf("%s", line)
 				}

@@ -251,8 +251,7 @@ func startError(name string, err error) error {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
 		status = 127
 	}
-	var of *exec.Error
-	if errors.As(err, &of) {
+	if of, ok := errors.AsType[*exec.Error](err); ok {
 		err = of.Err
 	}
 	return &exit{status: status, err: fmt.Errorf("%s: cannot start the command: %w", name, err)}

@@ -78,7 +78,7 @@ func TestResentVoteReturnMayLeaveTheGrant(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		older := protocol.VoteReturn{Request: protocol.Request{ID: "a"}, UpTo: token - 1}
+		older := protocol.VoteReturn{ID: "a", UpTo: token - 1}
 		if floor, err := voter.ReturnVote(t.Context(), older); floor == 0 && err == nil {
 			t.Error("the vote counts as returned")
 		}

@@ -90,7 +90,7 @@ func (t *tally) decide() bool {
 
 // confirm counts the reply to a request about a lease: nil, ErrNotHeld or a failure.
 func (t *tally) confirm(s *server, err error) {
-	granted := protocol.Vote{AcquireReply: protocol.AcquireReply{Granted: true}}
+	granted := protocol.Vote{Granted: true}
 	t.add(reply{server: s, vote: granted, err: err})
 }
 

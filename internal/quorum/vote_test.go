@@ -20,7 +20,7 @@ func TestRetryCanWin(t *testing.T) {
 		"an earlier refusal":   {earlier, b, false},
 		"an earlier hint":      {b, earlier, false},
 	} {
-		third := &peer{hintedIn: c.hintedIn, notifyState: notifyState{refused: c.refused}}
+		third := &peer{hintedIn: c.hintedIn, refused: c.refused}
 		x := &ID{quorum: &Quorum{majority: 3}, ballot: b, peers: []*peer{{}, {}, third, {}, {}}}
 		if got := x.retryCanWin(); got != c.want {
 			t.Errorf("%s: retryCanWin() = %v, want %v", name, got, c.want)

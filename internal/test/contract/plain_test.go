@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -483,10 +484,7 @@ func plainTables(t *testing.T, kind string, calls []plainCall) string {
 // compare fails the test for each cell of got that differs from want.
 func compare(t *testing.T, kind, want, got string) {
 	t.Helper()
-	known := map[string]string{}
-	for cell, outcome := range plainCells(want) {
-		known[cell] = outcome
-	}
+	known := maps.Collect(plainCells(want))
 	for cell, outcome := range plainCells(got) {
 		if want := known[cell]; outcome != want && outcome != notRun {
 			t.Errorf("%s: %s: %q, not %q as in testdata/plain.txt", kind, cell, outcome, want)

@@ -2,6 +2,7 @@ package board
 
 import (
 	"context"
+	"maps"
 	"regexp"
 	"strings"
 	"sync"
@@ -63,9 +64,7 @@ func (s *scanner) record(name string) {
 func (s *scanner) keys() map[string]string {
 	all := make(map[string]string, len(s.known)+len(s.found))
 	for _, some := range []map[string]string{s.known, s.found} {
-		for key, queue := range some {
-			all[key] = queue
-		}
+		maps.Copy(all, some)
 	}
 	return all
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/page"
@@ -48,21 +49,30 @@ func startBrowser(t *testing.T) context.Context {
 		chromedp.Flag("disable-features",
 			"BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,Translate"),
 		chromedp.DisableGPU,
-		chromedp.WSURLReadTimeout(redistest.HangTimeout),
+		chromedp.StartTimeout(redistest.HangTimeout),
 	)
 	allocated, cancel := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(cancel)
 	ctx, cancel := chromedp.NewContext(allocated)
 	t.Cleanup(cancel)
-	err = chromedp.Run(ctx, log.Enable(), emulation.SetFocusEmulationEnabled(true),
-		chromedp.ActionFunc(func(ctx context.Context) error {
-			_, err := page.AddScriptToEvaluateOnNewDocument(fastTimers).Do(ctx)
-			return err
-		}))
+	err = chromedp.Do(ctx,
+		command(log.Enable, cdp.Empty{}),
+		command(emulation.SetFocusEmulationEnabled,
+			emulation.SetFocusEmulationEnabledParams{Enabled: true}),
+		command(page.AddScriptToEvaluateOnNewDocument,
+			page.AddScriptToEvaluateOnNewDocumentParams{Source: fastTimers}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return ctx
+}
+
+// command returns an action that sends a command of the DevTools protocol, and drops its result.
+func command[P, R any](cmd cdp.Command[P, R], params P) chromedp.Action[chromedp.Void] {
+	return chromedp.Func(func(ctx context.Context, target *chromedp.Target) error {
+		_, err := cdp.Call(ctx, target, cmd, params)
+		return err
+	})
 }
 
 // A tab is the browser's tab during one test. The test fails if the console has a message
@@ -87,7 +97,9 @@ func useTab(t *testing.T, browser context.Context) *tab {
 	ctx, cancel := context.WithCancel(browser)
 	t.Cleanup(cancel)
 	p := &tab{T: t, ctx: ctx}
-	chromedp.ListenTarget(ctx, p.onConsole)
+	if err := chromedp.Listen(ctx, p.onConsole); err != nil {
+		t.Fatal(err)
+	}
 	p.emulate(desktop, "light")
 	return p
 }
@@ -112,9 +124,12 @@ func (p *tab) open(address string) {
 
 func (p *tab) emulate(width int64, scheme string) {
 	p.Helper()
-	p.run(emulation.SetDeviceMetricsOverride(width, 800, 1, width == phone),
-		emulation.SetEmulatedMedia().WithFeatures(
-			[]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}))
+	p.run(command(emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{
+		Width: width, Height: 800, DeviceScaleFactor: 1, Mobile: width == phone,
+	}))
+	p.run(command(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
+	}))
 }
 
 // call waits until the selected element is visible and calls one of its methods.
@@ -143,11 +158,11 @@ func (p *tab) onConsole(event any) {
 	var problem string
 	switch e := event.(type) {
 	case *runtime.EventExceptionThrown:
-		problem = e.ExceptionDetails.Error()
+		problem = (&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error()
 	case *runtime.EventConsoleAPICalled:
 		problem = string(e.Type)
 	case *log.EventEntryAdded:
-		if e.Entry.Level == log.LevelVerbose {
+		if e.Entry.Level == log.EntryLevelVerbose {
 			return // advice
 		}
 		problem = fmt.Sprint(e.Entry.Level, ": ", e.Entry.Text, " ", e.Entry.URL)
@@ -159,20 +174,21 @@ func (p *tab) onConsole(event any) {
 	p.problems = append(p.problems, problem)
 }
 
-func (p *tab) run(actions ...chromedp.Action) {
+func (p *tab) run[T any](action chromedp.Action[T]) T {
 	p.Helper()
 	ctx, cancel := context.WithTimeout(p.ctx, redistest.HangTimeout)
 	defer cancel()
-	if err := chromedp.Run(ctx, actions...); err != nil {
+	result, err := chromedp.Run(ctx, action)
+	if err != nil {
 		p.Fatal(err)
 	}
+	return result
 }
 
 // eval returns the value of an expression, as text.
-func (p *tab) eval(expression string) (value string) {
+func (p *tab) eval(expression string) string {
 	p.Helper()
-	p.run(chromedp.Evaluate("String("+expression+")", &value))
-	return value
+	return p.run(chromedp.Evaluate[string]("String(" + expression + ")"))
 }
 
 // shows waits until the visible selected elements' texts, joined by "|", match.
@@ -192,12 +208,13 @@ func (p *tab) until(expression, wanted string) {
 		}
 	}()
 	redistest.Eventually(p, func() bool {
-		p.run(chromedp.ActionFunc(func(ctx context.Context) error {
-			if err := chromedp.Evaluate("String("+expression+")", &last).Do(ctx); err != nil {
-				last = err.Error() // the tab may be navigating
+		last = p.run(func(ctx context.Context, target *chromedp.Target) (string, error) {
+			value, err := chromedp.Evaluate[string]("String("+expression+")")(ctx, target)
+			if err != nil {
+				return err.Error(), nil // the tab may be navigating
 			}
-			return nil
-		}))
+			return value, nil
+		})
 		if last != wanted {
 			time.Sleep(50 * time.Millisecond) // each poll costs the browser milliseconds
 		}
@@ -212,8 +229,8 @@ func (p *tab) shot(name string) {
 	if folder == "" {
 		return
 	}
-	var picture []byte
-	p.run(page.BringToFront(), chromedp.CaptureScreenshot(&picture))
+	p.run(command(page.BringToFront, cdp.Empty{}))
+	picture := p.run(chromedp.CaptureScreenshot())
 	if err := os.WriteFile(filepath.Join(folder, name+".png"), picture, 0o644); err != nil {
 		p.Fatal(err)
 	}
