@@ -72,9 +72,10 @@ type Waiter struct {
 	For   time.Duration // how long it has waited
 }
 
-// Inspect returns the holders and waiters of the lock on key, using one atomic,
-// read-only request. It works from any process, and also on a lock taken with
-// SET key id NX PX ttl. It returns an error if the key is not a string.
+// Inspect returns the holders and waiters of the lock on key, as one atomic
+// snapshot. It changes no lock, and needs no right to write. It works from any
+// process, and also on a lock taken with SET key id NX PX ttl. It returns an error
+// if the key is not a string.
 func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Status, error) {
 	s, err := remote.Inspect(ctx, client, key)
 	return statusOf(s), err
@@ -90,7 +91,8 @@ func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Sta
 // cluster, and may miss a lock that is acquired or released meanwhile. If one
 // lock cannot be inspected, List yields its key with the error and continues.
 // Any other error ends the iteration, including the error for a client that is
-// connected to just one node of a cluster.
+// connected to just one node of a cluster. Like your own commands, the scan is in
+// another database if a SELECT has left a pooled connection there.
 func List(
 	ctx context.Context, client redis.UniversalClient, pattern string,
 ) iter.Seq2[Status, error] {

@@ -157,11 +157,11 @@ func (s *lockSet) unlock() (lost, err error) {
 
 // unlockNow is like unlock, but skips the minimum hold. Lock.Release always
 // honors it, so unlockNow releases by ID and drops the Lock, whose renewals end
-// with the process. If Redis fails, the key expires after the TTL.
+// with the process. If Redis fails, the minimum hold remains.
 func (s *lockSet) unlockNow() (lost, err error) {
 	for key, l := range s.held {
 		if l.Context().Err() != nil {
-			continue // a lost Lock has no minimum hold
+			lost = context.Cause(l.Context())
 		}
 		e := warlock.Release(context.Background(), s.client, key, l.ID())
 		if e != nil && !errors.Is(e, warlock.ErrNotHeld) {
@@ -169,7 +169,6 @@ func (s *lockSet) unlockNow() (lost, err error) {
 		}
 		delete(s.held, key)
 	}
-	lost, _ = s.unlock()
 	return lost, err
 }
 

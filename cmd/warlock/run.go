@@ -84,8 +84,8 @@ With --max N, up to N commands run at once. Use the same N everywhere, because
 each run checks only its own limit. --max cannot be combined with --shared or
 --min-hold.
 
-With --min-hold, the locks stay held after a command that ends early. That does
-not apply if the command could not be started, or if warlock is killed.
+With --min-hold, the locks stay held after a command that ends early, and also if
+warlock is killed. That does not apply if the command could not be started.
 
 Signals are forwarded to the command's process group, or only to the command
 with --signal-command-only. Even then, the whole group gets signals from the
@@ -211,8 +211,8 @@ func (r *runner) check(cmd *cobra.Command) error {
 	switch {
 	case r.ttl < minTTL || r.ttl > year:
 		return fmt.Errorf("--ttl %v: must be from %v to 365d", r.ttl, minTTL)
-	case r.minHold > year:
-		return fmt.Errorf("--min-hold %v: must be at most 365d", r.minHold)
+	case r.minHold > 0 && r.minHold < time.Millisecond || r.minHold > year:
+		return fmt.Errorf("--min-hold %v: must be from 1ms to 365d", r.minHold)
 	}
 	if cmd.Flags().Changed("wait") {
 		if r.try {
@@ -312,7 +312,8 @@ func (r *runner) release(set *lockSet, signals chan os.Signal, o job.Outcome) (l
 	unlock, expiry := set.unlock, fmt.Sprint("within ", r.ttl)
 	if o.NotStarted && r.minHold > 0 {
 		unlock = set.unlockNow
-	} else if r.minHold > r.ttl {
+	}
+	if r.minHold > r.ttl {
 		expiry += ", or when its minimum hold ends"
 	}
 	type answer struct{ lost, err error }

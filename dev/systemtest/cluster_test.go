@@ -209,3 +209,28 @@ func TestClusterClientClosedDuringMasterFailure(t *testing.T) {
 		t.Errorf("LockContext: %v", err)
 	}
 }
+
+// Sentinel's ClusterClient talks to servers that have databases, and a SELECT moves no lock there.
+func TestSelectBehindSentinel(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	sentinel := s.StartSentinel("locks")
+	for _, db := range []int{0, 3} {
+		holder := warlock.NewMutex(s.Client(func(o *redis.Options) { o.DB = db }),
+			locktest.Key, locktest.LongTTL)
+		holder.Lock()
+		client := redis.NewFailoverClusterClient(&redis.FailoverOptions{
+			MasterName: "locks", SentinelAddrs: []string{sentinel.Addr}, DB: db,
+			DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
+		})
+		if err := client.Do(t.Context(), "SELECT", 5).Err(); err != nil {
+			t.Fatal(err)
+		}
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		if locked, err := m.TryLockContext(t.Context()); locked || err != nil {
+			t.Errorf("in database %d, a try on a held lock returns %v, %v", db, locked, err)
+		}
+		holder.Unlock()
+		_ = client.Close()
+	}
+}

@@ -26,7 +26,7 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 	if db := a.database.Load(); db != nil {
 		return db, nil
 	}
-	if a.single == nil || len(first.Keys) == 0 || first.ReadOnly && a.mayNotWrite.Load() {
+	if !a.hasDatabases() || len(first.Keys) == 0 || first.ReadOnly && a.mayNotWrite.Load() {
 		return anyDatabase, nil
 	}
 	db, err = a.findDatabase(ctx, t, n)
@@ -39,6 +39,12 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 		return anyDatabase, nil
 	}
 	return nil, err
+}
+
+// hasDatabases reports whether the client's servers are known, and may have several databases. A
+// ClusterClient with slots of its own making, as for Sentinel, need not talk to a cluster.
+func (a *adapter) hasDatabases() bool {
+	return a.single != nil || a.cluster != nil && a.cluster.Options().ClusterSlots != nil
 }
 
 // findDatabase asks a pooled connection, which saves a dial. Only a new one can confirm an answer
@@ -54,11 +60,12 @@ func (a *adapter) findDatabase(ctx context.Context, t *Trip, n naming) (db strin
 	} else {
 		db, err = parseDatabase(a.exec(ctx, a.client, n, []Script{locate}, nil)[0])
 	}
-	o := a.single.Options()
+	server := clientOf(t.Server)
+	o := server.Options()
 	if err != nil || db == anyDatabase || db == strconv.Itoa(o.DB) && o.OnConnect == nil {
 		return db, err
 	}
-	err = onNewConnection(ctx, a.single, func(ctx context.Context, conn *redis.Conn) error {
+	err = onNewConnection(ctx, server, func(ctx context.Context, conn *redis.Conn) error {
 		cmd := locate.build(ctx, n)
 		db, err = parseDatabase(resultOf(cmd, conn.Process(ctx, cmd)))
 		return err

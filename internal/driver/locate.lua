@@ -6,7 +6,9 @@
 
 local KEY, MARK = KEYS[#KEYS], 'warlock:here'
 
-if not string.find(redis.pcall('SELECT', '-1').err or '', 'out of range', 1, true) then
+local function is_out_of_range(reply) return string.find(reply.err or '', 'out of range') end
+
+if not is_out_of_range(redis.pcall('SELECT', '-1')) then
   return ''
 end
 
@@ -21,8 +23,9 @@ redis.call('SET', KEY, MARK, 'KEEPTTL')
 local db = -1
 repeat
   db = db + 1
-  redis.call('SELECT', db)
-until redis.pcall('GET', KEY) == MARK
+  local reply = redis.pcall('SELECT', db) -- Valkey can deny single databases
+  assert(not is_out_of_range(reply), 'no database has the mark')
+until not reply.err and redis.pcall('GET', KEY) == MARK
 
 if value then
   redis.call('SET', KEY, value, 'KEEPTTL')

@@ -18,7 +18,8 @@ type Trip struct {
 	space [1]Result // saves an allocation
 }
 
-// A Watcher sees the beginning and the end of a Trip, without any preparation before it.
+// A Watcher sees the beginning and the end of a Trip. That includes learnDatabase, which uses the
+// Trip's pool, but no other preparation.
 type Watcher interface {
 	// Begin is called before the client gets the scripts. If it returns false, they are not sent.
 	Begin(ctx context.Context) bool

@@ -53,7 +53,7 @@ func (x *exchange) settleGrant(ctx context.Context) (final bool) {
 		})
 		return false
 	case err != nil:
-		reply.NotDurable = requestError(ctx, err, x.start)
+		x.outcome.err = requestError(ctx, err, x.start)
 	}
 	return true
 }

@@ -132,11 +132,11 @@ func (h *Hook) requests(script Script, words []any) (requests []*checker.Request
 	}
 	keys := words[keyCount].(int)
 	all := words[firstKey+keys : len(words)-2] // without the database and the expected keys
-	if !script.MultiKey {
+	if script.MultiKey == 0 {
 		return []*checker.Request{h.single(script, words[firstKey], all)}
 	}
-	for args := range slices.Chunk(all, len(all)/(keys/KeysPerLock)) {
-		name := words[firstKey+len(requests)*KeysPerLock]
+	for args := range slices.Chunk(all, len(all)/(keys/script.MultiKey)) {
+		name := words[firstKey+len(requests)*script.MultiKey]
 		requests = append(requests, h.request(script.Does, name, args))
 	}
 	return requests
@@ -193,7 +193,7 @@ func (h *Hook) request(script checker.Script, name any, args []any) *checker.Req
 func (h *Hook) end(c call, err error, unreplicated bool) {
 	var serverErr redis.Error
 	noReply := err != nil && !errors.As(err, &serverErr)
-	multiKey := err == nil && c.script.MultiKey
+	multiKey := err == nil && c.script.MultiKey > 0
 	for i, q := range c.requests {
 		reply := valueOf(c.cmd)
 		if all, ok := reply.([]any); ok && multiKey {

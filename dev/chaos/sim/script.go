@@ -34,7 +34,7 @@ func (s script) roundSign() int {
 }
 
 // renews reports whether s renews one lease.
-func (s script) renews() bool { return s.kind.Does == checker.Renew && !s.kind.MultiKey }
+func (s script) renews() bool { return s.kind.Does == checker.Renew && s.kind.MultiKey == 0 }
 
 // returnsVote reports whether s is a vote return.
 func (s script) returnsVote() bool {
@@ -110,8 +110,8 @@ func scriptsOf(p []byte) (scripts []script) {
 		if n > 1 {
 			s.args = s.args[:len(s.args)-1] // the expected keys
 		}
-		if s.kind.MultiKey {
-			s.requests = n / drive.KeysPerLock
+		if s.kind.MultiKey > 0 {
+			s.requests = n / s.kind.MultiKey
 		}
 		scripts = append(scripts, s)
 	}

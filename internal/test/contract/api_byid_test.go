@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -195,4 +197,34 @@ func TestReleaseByIDOutlastsALateRequest(t *testing.T) {
 			redistest.Eventually(t, keyIsGone(s), "the lock is free")
 		})
 	}
+}
+
+// A proxy repeats a request after a Release, so the client has seen no failure. The holder learns
+// of the gap although its lease is renewed together with others.
+func TestReleaseByIDOutlastsARepeatedRequest(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 9 * time.Second
+		cacheScripts(t, s)
+		client := s.Client()
+		var last atomic.Value
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
+			last.Store(slices.Clone(script.Args()))
+		}))
+		k := warlock.NewKeyed(client, locktest.Prefix, ttl, silently)
+		ids, requests := numberedIDs(100), make(map[string][]any)
+		for _, id := range ids {
+			k.Lock(id)
+			defer k.Unlock(id)
+			requests[id] = last.Load().([]any)
+		}
+		time.Sleep(ttl) // merged renewals have become the rule
+		for _, id := range ids[45:55] {
+			mustMatch(t, warlock.Release(t.Context(), s.Admin, locktest.Prefix+id, k.Lease(id).ID()), nil)
+			s.Do(requests[id]...)
+		}
+		time.Sleep(ttl / 2)
+		for _, id := range ids[45:55] {
+			mustMatch(t, context.Cause(k.Lease(id).Context()), warlock.ErrLeaseLost)
+		}
+	})
 }

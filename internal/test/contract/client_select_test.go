@@ -136,3 +136,16 @@ func TestLocksWithoutTheRightToSelect(t *testing.T) {
 		m.Unlock()
 	})
 }
+
+// On Valkey, a user may be confined to one database.
+func TestLocksWithTheRightToOneDatabase(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		locktest.SetUser(s, "on", "nopass", "~*", "&*", "+@all")
+		if err := s.Admin.ACLSetUser(t.Context(), locktest.User, "db=3").Err(); err != nil {
+			t.Skip("this server has no permissions for databases:", err)
+		}
+		login := func(o *redis.Options) { o.Username, o.Password = locktest.User, "any" }
+		locktest.LockOnce(t, mutexOf(s.Client(login, databaseThree["DB"])))
+		wantOnlyDatabase(t, s, "db3")
+	})
+}

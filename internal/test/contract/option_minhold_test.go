@@ -218,3 +218,23 @@ func TestMinHoldSkipsADeadWaiter(t *testing.T) {
 		m.Unlock()
 	})
 }
+
+// A call is canceled while its grant is extended to the minimum hold. That fails no other call.
+func TestCancellationDuringMinHoldFailsNoTry(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const trip = 40 * time.Millisecond
+		client, hold := s.Client(), warlock.WithMinHold(time.Minute)
+		mustMatch(t, warlock.Do(t.Context(), client, "first", time.Second, noWork, hold), nil)
+		s.Link.SetDelay(trip / 2)
+		m := warlock.NewMutex(client, locktest.Key, time.Second, hold)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(trip*3/2, cancel)
+		go func() { _ = m.LockContext(ctx) }()
+		time.Sleep(trip / 4)
+		locked, err := m.TryLockContext(t.Context())
+		if !locked || s.TTL(locktest.Key) < time.Minute-trip {
+			t.Fatalf("the try returns %v, %v, and the key lasts %v", locked, err, s.TTL(locktest.Key))
+		}
+		m.Unlock()
+	})
+}

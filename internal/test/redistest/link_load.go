@@ -1,7 +1,6 @@
 package redistest
 
 import (
-	"bytes"
 	"strconv"
 	"strings"
 	"time"
@@ -95,15 +94,16 @@ func (l *Link) count(commands []command) (d time.Duration) {
 		if !strings.HasPrefix(c.name, "eval") {
 			continue
 		}
-		switch keys, _ := strconv.Atoi(string(c.args[1])); {
+		keys, _ := strconv.Atoi(string(c.args[1]))
+		switch locks := countLocks(c.args[2 : 2+keys]); {
 		case keys < lockKeys:
 			d += l.state.scriptTime
-		case bytes.HasSuffix(c.args[2+3], []byte(":waiters")): // see MergedRequests
+		case locks <= 1:
 			d += l.state.scriptTime
 			l.work++
 		default:
-			d += l.state.scriptTime * time.Duration(keys/3) * 65 / 100
-			l.work += keys / 3
+			d += l.state.scriptTime * time.Duration(locks) * 65 / 100
+			l.work += locks
 		}
 	}
 	return d
