@@ -211,22 +211,25 @@ func TestClusterClientClosedDuringMasterFailure(t *testing.T) {
 }
 
 // Sentinel's ClusterClient talks to servers that have databases, and a SELECT moves no lock there.
+// Its user may only touch keys with the prefix that a hook adds.
 func TestSelectBehindSentinel(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
+	locktest.SetUser(s, "on", "nopass", "~app:*", "&*", "+@all")
 	sentinel := s.StartSentinel("locks")
 	for _, db := range []int{0, 3} {
 		holder := warlock.NewMutex(s.Client(func(o *redis.Options) { o.DB = db }),
-			locktest.Key, locktest.LongTTL)
+			"app:{k}", locktest.LongTTL)
 		holder.Lock()
 		client := redis.NewFailoverClusterClient(&redis.FailoverOptions{
 			MasterName: "locks", SentinelAddrs: []string{sentinel.Addr}, DB: db,
+			Username: locktest.User, Password: "any",
 			DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 		})
 		if err := client.Do(t.Context(), "SELECT", 5).Err(); err != nil {
 			t.Fatal(err)
 		}
-		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		m := warlock.NewMutex(redistest.Prefixed(client, "app:"), "{k}", locktest.LongTTL)
 		if locked, err := m.TryLockContext(t.Context()); locked || err != nil {
 			t.Errorf("in database %d, a try on a held lock returns %v, %v", db, locked, err)
 		}

@@ -65,6 +65,9 @@ func (a *adapter) findDatabase(ctx context.Context, t *Trip, n naming) (db strin
 	if err != nil || db == anyDatabase || db == strconv.Itoa(o.DB) && o.OnConnect == nil {
 		return db, err
 	}
+	if a.cluster != nil { // the node lacks the hook that adds the prefix, which an ACL may require
+		locate.Keys = []any{a.asSent(locate.Keys[len(locate.Keys)-1].(string))}
+	}
 	err = onNewConnection(ctx, server, func(ctx context.Context, conn *redis.Conn) error {
 		cmd := locate.build(ctx, n)
 		db, err = parseDatabase(resultOf(cmd, conn.Process(ctx, cmd)))

@@ -52,8 +52,10 @@ func (x *exchange) settleGrant(ctx context.Context) (final bool) {
 			l.newIDLocked(p)
 		})
 		return false
+	case err != nil && ctx.Err() != nil: // that may be only one of the callers
+		x.outcome.err = noReplySince(x.start)
 	case err != nil:
-		x.outcome.err = requestError(ctx, err, x.start)
+		x.outcome.err = err
 	}
 	return true
 }

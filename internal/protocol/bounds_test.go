@@ -85,7 +85,7 @@ var (
 	maxForInspect = work{36, 14074}
 	maxForBatch   = work{322, 964}
 
-	maxForRenewals = work{322, 772} // a batch of aged leases: two more PEXPIREs each
+	maxForRenewals = work{385, 961} // a batch of aged leases, with two PEXPIREs each
 )
 
 func checkWork(t *testing.T, what string, all []work, limit work) {

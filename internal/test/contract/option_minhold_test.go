@@ -219,22 +219,25 @@ func TestMinHoldSkipsADeadWaiter(t *testing.T) {
 	})
 }
 
-// A call is canceled while its grant is extended to the minimum hold. That fails no other call.
-func TestCancellationDuringMinHoldFailsNoTry(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const trip = 40 * time.Millisecond
-		client, hold := s.Client(), warlock.WithMinHold(time.Minute)
-		mustMatch(t, warlock.Do(t.Context(), client, "first", time.Second, noWork, hold), nil)
-		s.Link.SetDelay(trip / 2)
-		m := warlock.NewMutex(client, locktest.Key, time.Second, hold)
-		ctx, cancel := context.WithCancel(t.Context())
-		time.AfterFunc(trip*3/2, cancel)
-		go func() { _ = m.LockContext(ctx) }()
-		time.Sleep(trip / 4)
-		locked, err := m.TryLockContext(t.Context())
-		if !locked || s.TTL(locktest.Key) < time.Minute-trip {
-			t.Fatalf("the try returns %v, %v, and the key lasts %v", locked, err, s.TTL(locktest.Key))
-		}
-		m.Unlock()
-	})
+// A call gives up while its grant is extended to the minimum hold. That fails no other call.
+func TestGivingUpDuringMinHoldFailsNoTry(t *testing.T) {
+	const trip = 100 * time.Millisecond
+	for _, cancelAfter := range []time.Duration{trip + trip/4, time.Hour} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client, hold := s.Client(), warlock.WithMinHold(time.Minute)
+			mustMatch(t, warlock.Do(t.Context(), client, "first", 5*time.Second, noWork, hold), nil)
+			s.Link.SetDelay(trip / 2)
+			m := warlock.NewMutex(client, locktest.Key, 5*time.Second, hold)
+			ctx, cancel := context.WithTimeout(t.Context(), trip+trip/2)
+			defer time.AfterFunc(cancelAfter, cancel).Stop()
+			go func() { _ = m.LockContext(ctx) }()
+			time.Sleep(trip / 4)
+			locked, err := m.TryLockContext(t.Context())
+			left := s.TTL(locktest.Key)
+			if !locked || left < time.Minute-trip {
+				t.Fatalf("the try returns %v, %v, and the key lasts %v", locked, err, left)
+			}
+			m.Unlock()
+		})
+	}
 }

@@ -126,16 +126,17 @@ func header(name, value string) func(*http.Request) {
 type eventReader struct {
 	t     *testing.T
 	lines *bufio.Reader
-	close func() error
+	close func() // hangs up, as a browser does; Body.Close would first wait for more data
 }
 
 func (s *site) events(query string) *eventReader {
 	s.t.Helper()
-	resp := s.do("GET", "/events"+query, "")
+	ctx, cancel := context.WithCancel(s.t.Context())
+	resp := s.do("GET", "/events"+query, "", func(r *http.Request) { *r = *r.WithContext(ctx) })
 	if resp.StatusCode != http.StatusOK {
 		s.t.Fatalf("a stream: %s: %s", resp.Status, s.text(resp))
 	}
-	return &eventReader{s.t, bufio.NewReader(resp.Body), resp.Body.Close}
+	return &eventReader{s.t, bufio.NewReader(resp.Body), cancel}
 }
 
 // next reads the next event into v, and returns its name.

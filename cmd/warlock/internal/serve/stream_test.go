@@ -148,7 +148,7 @@ func TestNoPollingWithoutPages(t *testing.T) {
 			t.Errorf("%d sources run for 4 streams of 3 topics", n)
 		}
 		for _, stream := range streams {
-			_ = stream.close()
+			stream.close()
 		}
 		redistest.Within(t, 0, func() bool { return s.sources() == 0 }, "the sources have ended")
 	})
