@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -68,7 +69,8 @@ func (d deployment) waitInMovingSlot(t *testing.T) {
 	if text := fmt.Sprint(err); !strings.Contains(text, "TRYAGAIN") {
 		t.Fatalf("TryLockContext: %v, want TRYAGAIN", err)
 	}
-	attempts := redistest.CountScripts(client)
+	var attempts atomic.Int64 // including the new client's questions for its database
+	client.AddHook(redistest.BeforeScript(func(redis.Cmder) { attempts.Add(1) }))
 	done := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
 	redistest.Eventually(t, func() bool { return attempts.Load() > 2 }, "the waiter retries")
 	d.stabilize()

@@ -341,7 +341,7 @@ func TestMinHoldOutlastsACrash(t *testing.T) {
 			p, other := s.process(), s.process().mutex()
 			m := p.mutex(warlock.WithMinHold(hold))
 			if waits {
-				other.Lock()
+				lock(t, other)
 				waiter := locktest.Begin(t, m.LockContext)
 				s.wantWaiters(t, 1)
 				other.Unlock()

@@ -39,7 +39,14 @@ var patches = []patch{
 	// with about 900 keys or more, still depends on hashes.
 	{"runtime/rand.go", "//go:linkname rand\nfunc rand()", "func unseededRand()"},
 	{"internal/runtime/maps/table.go", "offset: uint64(hash) & mask,", "offset: 0,"},
-	{"runtime/alg.go", "key[i] = bootstrapRand()", "key[i] = uint64(i+1) * 0x9e3779b97f4a7c15"},
+	{
+		"internal/runtime/maps/runtime_alg.go", "key[i] = bootstrapRand()",
+		"key[i] = uint64(i+1) * 0x9e3779b97f4a7c15",
+	},
+	{
+		"internal/runtime/maps/runtime_alg.go", "hashkey[i] = uintptr(bootstrapRand())",
+		"hashkey[i] = uintptr(uint64(i+1) * 0x9e3779b97f4a7c15)",
+	},
 
 	// Real time has no effect: there are no time slices, a bubble keeps its processor during a
 	// system call, and a mutex never enters starvation mode.
