@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	_ "embed" // for locate.lua
+	"slices"
 	"strconv"
 
 	"github.com/redis/go-redis/v9"
@@ -22,19 +23,21 @@ var locateSource string
 
 // learnDatabase returns the database for the scripts of t. It may use a round trip in t's pool.
 func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any, err error) {
-	first := &t.Scripts[0]
 	if db := a.database.Load(); db != nil {
 		return db, nil
 	}
-	if !a.hasDatabases() || len(first.Keys) == 0 || first.ReadOnly && a.mayNotWrite.Load() {
+	// Only scripts that do not write may do without a database.
+	writer := slices.IndexFunc(t.Scripts, func(s Script) bool { return !s.ReadOnly })
+	s := &t.Scripts[max(writer, 0)]
+	if !a.hasDatabases() || len(s.Keys) == 0 || s.ReadOnly && a.mayNotWrite.Load() {
 		return anyDatabase, nil
 	}
-	db, err = a.findDatabase(ctx, t, n)
+	db, err = a.findDatabase(ctx, t, s, n)
 	switch {
 	case err == nil:
 		a.database.CompareAndSwap(nil, db)
 		return a.database.Load(), nil
-	case first.ReadOnly && IsServerError(err): // as on a replica
+	case s.ReadOnly && IsServerError(err): // as on a replica
 		a.mayNotWrite.Store(true)
 		return anyDatabase, nil
 	}
@@ -47,16 +50,17 @@ func (a *adapter) hasDatabases() bool {
 	return a.single != nil || a.cluster != nil && a.cluster.Options().ClusterSlots != nil
 }
 
-// findDatabase asks a pooled connection, which saves a dial. Only a new one can confirm an answer
-// that is not the expected one.
-func (a *adapter) findDatabase(ctx context.Context, t *Trip, n naming) (db string, err error) {
-	first := &t.Scripts[0]
+// findDatabase asks a pooled connection, with the keys of s, which saves a dial. Only a new one can
+// confirm an answer that is not the expected one.
+func (a *adapter) findDatabase(
+	ctx context.Context, t *Trip, s *Script, n naming,
+) (db string, err error) {
 	locate := Script{
-		Body: locateSource, BySource: true, MayRetry: first.MayRetry,
-		Keys: first.Keys[:min(len(first.Keys), 2)],
+		Body: locateSource, BySource: true, MayRetry: s.MayRetry,
+		Keys: s.Keys[:min(len(s.Keys), 2)],
 	}
 	if t.Pool == MainPool {
-		db, err = parseDatabase(a.process(ctx, first.Key(), locate.build(ctx, n)))
+		db, err = parseDatabase(a.process(ctx, s.Key(), locate.build(ctx, n)))
 	} else {
 		db, err = parseDatabase(a.exec(ctx, a.client, n, []Script{locate}, nil)[0])
 	}

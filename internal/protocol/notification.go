@@ -47,7 +47,7 @@ const probePrefix = "probe "
 func (l *Lock) Probe(ctx context.Context, subscriber string) error {
 	args := []any{Channel(subscriber)}
 	opts := send.Options{Lane: send.Urgent}
-	_, err := l.runKeys(ctx, repeatable, probeScript, opts, l.keys[:1], args)
+	_, err := l.runKeys(ctx, repeatable, probeScript, opts, l.keys[1:2], args) // the fence
 	return err
 }
 

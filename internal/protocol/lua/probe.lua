@@ -1,7 +1,8 @@
 -- probe.lua tests that notifications reach a subscriber, by publishing from the
 -- server that would publish its grants.
 --
--- KEYS[1]  a lock that the client waits for; it selects the cluster node
+-- KEYS[1]  the fence of a lock that the client waits for. It selects the cluster node,
+--          and unlike the lock's key, locate.lua may mark it
 -- ARGV[1]  the subscriber's channel
 -- reply    1
 --

@@ -12,6 +12,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -147,5 +149,15 @@ func TestLocksWithTheRightToOneDatabase(t *testing.T) {
 		login := func(o *redis.Options) { o.Username, o.Password = locktest.User, "any" }
 		locktest.LockOnce(t, mutexOf(s.Client(login, databaseThree["DB"])))
 		wantOnlyDatabase(t, s, "db3")
+	})
+}
+
+// A client looks for its database with a key of ours, even if its first script is a probe.
+func TestFindingTheDatabaseTouchesNoData(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("HSET", locktest.Key, "field", "value")
+		l, err := protocol.New(lock.DirectOf(s.Client()), locktest.Key)
+		mustMatch(t, err, nil)
+		mustMatch(t, l.Probe(t.Context(), "subscriber"), nil)
 	})
 }
