@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"strings"
@@ -47,7 +48,8 @@ const probePrefix = "probe "
 func (l *Lock) Probe(ctx context.Context, subscriber string) error {
 	args := []any{Channel(subscriber)}
 	opts := send.Options{Lane: send.Urgent}
-	_, err := l.runKeys(ctx, repeatable, probeScript, opts, l.keys[1:2], args) // the fence
+	key := cmp.Or(l.keys[1], l.keys[0]) // the fence, or the only key of an EpochLock
+	_, err := l.runKeys(ctx, repeatable, probeScript, opts, []any{key}, args)
 	return err
 }
 

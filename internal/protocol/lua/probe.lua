@@ -1,8 +1,8 @@
 -- probe.lua tests that notifications reach a subscriber, by publishing from the
 -- server that would publish its grants.
 --
--- KEYS[1]  the fence of a lock that the client waits for. It selects the cluster node,
---          and unlike the lock's key, locate.lua may mark it
+-- KEYS[1]  the fence of a lock that the client waits for, or a quorum's epoch record. It
+--          selects the cluster node, and unlike a lock's key, locate.lua may mark it
 -- ARGV[1]  the subscriber's channel
 -- reply    1
 --

@@ -130,7 +130,9 @@ func (f fleet) overload(t *testing.T, calls int) (served [2]int) {
 			s.Link.SetDelay(overloadTrip / 2)
 			var uses []use
 			for i := range f.clients {
-				uses = append(uses, f.ways[i%2](s.Client()))
+				client := s.Client()
+				learnPrefix(t, client) // or the first calls race for that, and shift all turns
+				uses = append(uses, f.ways[i%2](client))
 			}
 			var counts, started [2]atomic.Int64
 			var inside atomic.Int64
