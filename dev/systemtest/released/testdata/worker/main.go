@@ -3,8 +3,8 @@
 //
 //	worker [-api API] [-deadlines] NAME LEDGER TTL SERVER...
 //
-// Several servers form a quorum. The worker uses the Redis server at LEDGER to
-// count its acquisitions and detect overlaps.
+// Several servers form a quorum. A SERVER with commas lists the nodes of a Cluster. The
+// worker uses the Redis server at LEDGER to count its acquisitions and detect overlaps.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -80,9 +81,9 @@ func main() {
 	}
 }
 
-func connect(addr string) *redis.Client {
-	return redis.NewClient(&redis.Options{
-		Addr: addr, DialTimeout: time.Minute, ReadTimeout: time.Minute,
+func connect(addrs string) redis.UniversalClient {
+	return redis.NewUniversalClient(&redis.UniversalOptions{
+		Addrs: strings.Split(addrs, ","), DialTimeout: time.Minute, ReadTimeout: time.Minute,
 	})
 }
 
@@ -102,7 +103,7 @@ func withDeadlines(wait func(context.Context) error) error {
 	}
 }
 
-func lockOnce(k *warlock.Keyed, ledger *redis.Client, name string, writes bool) error {
+func lockOnce(k *warlock.Keyed, ledger redis.UniversalClient, name string, writes bool) error {
 	lock, lease, unlock, holders := k.LockContext, k.Lease, k.UnlockContext, "writers"
 	if !writes {
 		lock, lease, unlock, holders = k.RLockContext, k.RLease, k.RUnlockContext, "readers"
