@@ -29,7 +29,7 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 	// Only scripts that do not write may do without a database.
 	writer := slices.IndexFunc(t.Scripts, func(s Script) bool { return !s.ReadOnly })
 	s := &t.Scripts[max(writer, 0)]
-	if !a.hasDatabases() || len(s.Keys) == 0 || s.ReadOnly && a.mayNotWrite.Load() {
+	if t.Server == nil || len(s.Keys) == 0 || s.ReadOnly && a.mayNotWrite.Load() {
 		return anyDatabase, nil
 	}
 	db, err = a.findDatabase(ctx, t, s, n)
@@ -42,12 +42,6 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 		return anyDatabase, nil
 	}
 	return nil, err
-}
-
-// hasDatabases reports whether the client's servers are known, and may have several databases. A
-// ClusterClient with slots of its own making, as for Sentinel, need not talk to a cluster.
-func (a *adapter) hasDatabases() bool {
-	return a.single != nil || a.cluster != nil && a.cluster.Options().ClusterSlots != nil
 }
 
 // findDatabase asks a pooled connection, with the keys of s, which saves a dial. Only a new one can

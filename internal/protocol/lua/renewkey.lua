@@ -5,13 +5,15 @@
 -- ARGV[1]  the minimum TTL of the key (ms)
 -- ARGV[2]  the lock's expected value, or the ID that must be in the readers
 --          set; empty for the fence, whose value is not checked
--- ARGV[3]  "r" if the key is the readers set, otherwise omitted. The database comes
---          last, and is ignored: a cluster has only one
+-- ARGV[3]  "r" if the key is the readers set, otherwise omitted
+-- last     the database, see select.lua
 -- reply    1 if renewed, 0 if the ID does not hold the lock
 --
 -- The ZREM before each "return 0" fails on a replica, whose data may be stale.
 -- On a string key it fails with WRONGTYPE, which the client treats like 0.
 
+local DB = ARGV[#ARGV]
+--include select.lua
 --include util.lua
 --include rewrite.lua
 

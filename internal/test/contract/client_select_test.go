@@ -161,3 +161,18 @@ func TestFindingTheDatabaseTouchesNoData(t *testing.T) {
 		mustMatch(t, l.Probe(t.Context(), "subscriber"), nil)
 	})
 }
+
+// A Valkey cluster may have several databases.
+func TestSelectMovesNoLockOnACluster(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		if len(s.Admin.ConfigGet(t.Context(), "cluster-databases").Val()) == 0 {
+			t.Skip("a cluster of this server has one database")
+		}
+		node := redistest.StartInBubble(t, append(clusterNodeArgs, "--cluster-databases", "16")...)
+		serveAllSlots(node)
+		client := clusterClientOf(t, node)
+		mustMatch(t, client.Do(t.Context(), "SELECT", 5).Err(), nil)
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
+		wantOnlyDatabase(t, node, "db0")
+	})
+}
