@@ -80,6 +80,23 @@ func (d deployment) waitInMovingSlot(t *testing.T) {
 	locktest.Unlock(t, m)
 }
 
+// extendInMovingSlot has a new client with OnConnect extend a lease whose keys have moved.
+func (d deployment) extendInMovingSlot(t *testing.T) {
+	m := warlock.NewMutex(d.client(t), movingKey, locktest.LongTTL)
+	id := locktest.Lock(t, m).ID()
+	from, to := d.openSlot(t)
+	redistest.MoveKeys(t, from, to, movingKeys(from)...)
+	opts := d.clusterOptions()
+	opts.OnConnect = func(context.Context, *redis.Conn) error { return nil }
+	client := redis.NewClusterClient(opts)
+	defer client.Close()
+	if err := warlock.Extend(locktest.Context(t), client, movingKey, id, time.Hour); err != nil {
+		t.Error(err)
+	}
+	redistest.MoveSlot(t, from, to, movingKey, func() {})
+	locktest.Unlock(t, m)
+}
+
 // renewInMovingSlot renews and extends a lease of each type after the given keys have moved.
 func (d deployment) renewInMovingSlot(t *testing.T, moved string) {
 	client, clock := d.documentedClient(t, ""), clockwork.NewFakeClock()

@@ -55,6 +55,7 @@ func TestOnACluster(t *testing.T) {
 		run("slot in which "+moved+" moved", func(t *testing.T) { d.renewInMovingSlot(t, moved) })
 	}
 	run("moving slot without ASKING", d.renewWithoutASKING)
+	run("new client in a moving slot", d.extendInMovingSlot)
 }
 
 func TestBehindSentinel(t *testing.T) {

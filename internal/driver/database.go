@@ -37,8 +37,8 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 	case err == nil:
 		a.database.CompareAndSwap(nil, db)
 		return a.database.Load(), nil
-	case s.ReadOnly && IsServerError(err): // as on a replica
-		a.mayNotWrite.Store(true)
+	case s.ReadOnly && IsServerError(err):
+		a.mayNotWrite.Store(IsDeniedInScript(err) || ReplyContains(err, "READONLY"))
 		return anyDatabase, nil
 	}
 	return nil, err

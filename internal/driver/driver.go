@@ -111,7 +111,7 @@ type adapter struct {
 	dials   throttle // see Unreachable
 
 	hadOwnError atomic.Bool // a command has failed with what may be a hook's error; see mayRefuse
-	mayNotWrite atomic.Bool // the server has rejected locate.lua; see learnDatabase
+	mayNotWrite atomic.Bool // the server has forbidden the write of locate.lua; see learnDatabase
 
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
 	database            *atomic.Value           // see learnDatabase; likewise

@@ -1,7 +1,8 @@
 -- locate.lua finds the connection's database. No command tells a script that, so it
 -- marks a key, looks for the mark in each database, and restores the key.
 --
--- KEYS   a string comes last: a lock's fence, or a quorum's epoch record
+-- KEYS   a string comes last: a lock's fence, or a quorum's epoch record. Only while
+--        a slot migrates may it be the lock's key
 -- reply  the number as a string, or "" if this connection cannot select another
 
 local KEY, MARK = KEYS[#KEYS], 'warlock:here'
@@ -31,5 +32,8 @@ if value then
   redis.call('SET', KEY, value, 'KEEPTTL')
 else
   redis.call('DEL', KEY)
+end
+if db == 0 and is_out_of_range(redis.pcall('SELECT', 1)) then
+  return '' -- as on most clusters
 end
 return tostring(db)

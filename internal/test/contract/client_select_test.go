@@ -176,3 +176,19 @@ func TestSelectMovesNoLockOnACluster(t *testing.T) {
 		wantOnlyDatabase(t, node, "db0")
 	})
 }
+
+// An error that passes does not stop Inspect from learning the database.
+func TestSelectAfterAFailedInspect(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		holder, client := mutexOf(s.Client()), s.Client()
+		holder.Lock()
+		defer holder.Unlock()
+		s.Do("CONFIG", "SET", "min-replicas-to-write", 1)
+		_, _ = warlock.Inspect(t.Context(), client, locktest.Key)
+		s.Do("CONFIG", "SET", "min-replicas-to-write", 0)
+		leaveOnDatabase(t, client, 5)
+		if len(locktest.Inspect(t, client, locktest.Key).Holders) != 1 {
+			t.Error("Inspect finds the lock free")
+		}
+	})
+}
