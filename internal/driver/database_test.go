@@ -15,7 +15,7 @@ type noWatcher struct{}
 func (noWatcher) Begin(context.Context) bool { return true }
 func (noWatcher) End(driver.Result)          {}
 
-// A script that writes is told its database, even behind one that may do without.
+// A script that writes gets the database argument, even if the first of its batch is read-only.
 func TestWriterBehindAReaderGetsItsDatabase(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		d := driver.New(s.Client(func(o *redis.Options) { o.DB = 3 }), new(driver.Naming))

@@ -177,7 +177,7 @@ func TestSelectMovesNoLockOnACluster(t *testing.T) {
 	})
 }
 
-// An error that passes does not stop Inspect from learning the database.
+// A transient error does not stop Inspect from learning the database.
 func TestSelectAfterAFailedInspect(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		holder, client := mutexOf(s.Client()), s.Client()
