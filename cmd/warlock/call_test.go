@@ -27,7 +27,6 @@ type call struct {
 	job    *job.Command // nil until the job starts
 	lease  job.Lease
 	finish chan job.Outcome
-	jobErr error // returned with the outcome from finish
 
 	done   chan struct{} // closed when status and took are set
 	status int
@@ -80,7 +79,7 @@ func (c *call) runJob(command job.Command, l job.Lease, _ chan os.Signal) (job.O
 	}
 	select {
 	case outcome := <-c.finish:
-		return outcome, c.jobErr
+		return outcome, nil
 	case <-l.Lost:
 		return job.Outcome{Status: 143, LeaseEnded: true, TermRequested: true}, nil
 	}

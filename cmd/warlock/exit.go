@@ -15,7 +15,13 @@ const (
 	exitLost        = 70 // EX_SOFTWARE: the lease was lost
 	exitOutput      = 74 // EX_IOERR: the output cannot be written
 	exitTimeout     = 75 // EX_TEMPFAIL: the lock was still busy when the wait ended
-	exitSignal      = 128
+)
+
+// Exit statuses that shells use.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+	exitSignal        = 128 // plus the number of the signal
 )
 
 // An exit is an error that carries the program's exit status.

@@ -124,6 +124,25 @@ var scenarios = map[string]func(sh shell){
 		sh.types(controlC)
 		sh.wantStatus(130)
 	},
+	"stop and interrupt a leftover": func(sh shell) {
+		sh.types("$RUN sh -c 'sleep 1000 &'\n")
+		sh.shows("until these processes exit")
+		sh.types(controlZ)
+		sh.shows("Stopped")
+		sh.foreground()
+		sh.types(controlC)
+		sh.wantStatus(0)
+		wantLock(sh.t, sh.s, "k", 0, 0)
+	},
+	"a leftover reads": func(sh shell) {
+		sh.types("mkfifo gate; $RUN sh -c 'cat gate $GO - </dev/tty &'\n")
+		sh.shows("until these processes exit")
+		if err := os.WriteFile(sh.Cmd.Dir+"/gate", nil, 0); err != nil {
+			sh.t.Fatal(err)
+		}
+		sh.shows("go\r\n")
+		sh.wantCatReads()
+	},
 	"modes are restored": func(sh shell) {
 		sh.types("$RUN sh -c 'stty raw; kill -9 $$'; echo status=$?; stty -a\n")
 		sh.shows("status=137")

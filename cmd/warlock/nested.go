@@ -15,7 +15,7 @@ import (
 )
 
 // outerIDs are the lease IDs of all enclosing "warlock run" processes. Waiting for one of
-// their locks deadlocks unless this process was started in the background. There is no
+// their locks deadlocks unless this process is a daemon, or about to become one. There is no
 // way to know that here, so warlock warns and keeps waiting.
 type outerIDs []string
 

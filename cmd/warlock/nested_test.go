@@ -40,7 +40,7 @@ func TestNestedRun(t *testing.T) {
 		for _, c := range waiting {
 			c.reports(`the wait for "k" may never end: ` + why)
 		}
-		// They still wait, since the outer command may have started them in the background.
+		// They still wait, since the outer command may have started them as daemons.
 		outer.finish <- job.Outcome{}
 		for _, c := range waiting {
 			c.wait(0).reports(`the wait for "k" may never end: ` + why)

@@ -31,9 +31,7 @@ func recipe(t *testing.T, s *redistest.Server, language, job, script string) (te
 		t.Fatalf("the recipe does not set WARLOCK_REDIS:\n%s", text)
 	}
 	dir = install(t)
-	// If this process wrote the script, a parallel fork could keep it open for writing.
-	source := fileOf(t, "#!/bin/sh\n"+script)
-	child.Start(t, exec.Command("install", source, filepath.Join(dir, job))).WantExit(0)
+	writeProgram(t, filepath.Join(dir, job), "#!/bin/sh\n"+script)
 	// A short lease would make the test depend on the machine's speed.
 	return strings.NewReplacer(elsewhere, "redis://"+s.Addr+"?read_timeout=1m",
 		"/usr/local/bin", dir, " -- ", " --ttl 10m -- ").Replace(text), dir

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
@@ -48,7 +48,12 @@ func newRun(s *settings) *cobra.Command {
 		RunE:              r.run,
 		ValidArgsFunction: completeKeys(s),
 	}
-	f := cmd.Flags()
+	cmd.SetFlagErrorFunc(explainFlockFlag)
+	r.addFlags(cmd.Flags())
+	return cmd
+}
+
+func (r *runner) addFlags(f *pflag.FlagSet) {
 	durationVar(f, &r.ttl, "ttl", 10*time.Second,
 		"how long the locks stay held if this machine crashes")
 	durationVar(f, &r.wait, "wait", 0,
@@ -67,13 +72,30 @@ func newRun(s *settings) *cobra.Command {
 	f.BoolVar(&r.commandOnly, "signal-command-only", false,
 		"forward signals to the command only, not to its children")
 	f.BoolVarP(&r.quiet, "quiet", "q", false, "do not report that a lock is busy")
-	return cmd
 }
 
-const runLong = `Acquire each KEY, run COMMAND, and release the locks when it exits. Keys are
-acquired in sorted order, so runs cannot deadlock unless they are nested. The
-exit status is the command's, or 128 + n if signal n killed it. A script without
-a #! line is run by /bin/sh.
+// flockFlags maps flags of flock(1) to what does their job here.
+var flockFlags = map[string]string{
+	"n": "--try", "nonblock": "--try",
+	"w": "--wait", "timeout": "--wait",
+	"c": inShellForm, "command": inShellForm,
+}
+
+// explainFlockFlag adds the cure to err if it rejects one of flockFlags.
+func explainFlockFlag(_ *cobra.Command, err error) error {
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		if cure, ok := flockFlags[unknown.GetSpecifiedName()]; ok {
+			return fmt.Errorf("%w: use %s", err, cure)
+		}
+	}
+	return err
+}
+
+const runLong = `Acquire each KEY, run COMMAND, and release the locks when it and the processes
+that it started have exited. To leave a daemon running, start it with setsid -f.
+Keys are acquired in sorted order, so runs cannot deadlock unless they are
+nested. The exit status is the command's, or 128 + n if signal n killed it. A
+script without a #! line is run by /bin/sh.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the holder's ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key.
@@ -89,7 +111,8 @@ warlock is killed. That does not apply if the command could not be started.
 
 Signals are forwarded to the command's process group, or only to the command
 with --signal-command-only. Even then, the whole group gets signals from the
-terminal, when a lock is lost, and after the command has exited.
+terminal, when a lock is lost, and after the command has exited. A process in
+another group gets them once its parent and the command have exited.
 
 If Redis becomes unreachable, the command gets TERM and then KILL before the
 locks expire. If a lock is broken or deleted, warlock notices within a third of
@@ -106,10 +129,6 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return &exit{status: exitUsage, err: err}
 	}
-	program, err := exec.LookPath(command[0])
-	if err != nil {
-		return startError(command[0], err)
-	}
 	client, err := r.client()
 	if err != nil {
 		return err
@@ -123,8 +142,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	defer signal.Stop(signals)
 	outcome, err := r.acquire(cmd, set, signals)
 	if err == nil {
-		outcome, err = r.runJob(r.command(cmd, set, program, command), set.lease(), signals)
-		err = jobError(command[0], outcome, err)
+		outcome, err = r.runProgram(cmd, set, command, signals)
 	}
 	lost, unlockErr := r.release(set, signals, outcome)
 	if unlockErr != nil && lost == nil {
@@ -142,19 +160,6 @@ func (r *runner) catchSignals() chan os.Signal {
 	r.notify(signals, job.Signals)
 	exitAsInit()
 	return signals
-}
-
-// command describes the process to run while set is held.
-func (r *runner) command(cmd *cobra.Command, set *lockSet, path string, args []string) job.Command {
-	return job.Command{
-		Path: path, Args: args, Env: append(os.Environ(), set.environment()...),
-		Files: [3]*os.File{os.Stdin, os.Stdout, os.Stderr}, Grace: r.killAfter,
-		SignalCommandOnly: r.commandOnly,
-		OnLeftovers: func(names string) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: holding %s until these processes exit: %s\n",
-				set.names(), names)
-		},
-	}
 }
 
 // exitForOutcome maps a command's outcome to an exit. lost is non-nil if a lease
@@ -242,30 +247,6 @@ func (r *runner) options(cmd *cobra.Command) []warlock.Option {
 		opts = append(opts, warlock.WithOwner(r.owner))
 	}
 	return opts
-}
-
-// startError returns the exit for a command that cannot be started, using the
-// same statuses as a shell.
-func startError(name string, err error) error {
-	status := 126
-	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
-		status = 127
-	}
-	if of, ok := errors.AsType[*exec.Error](err); ok {
-		err = of.Err
-	}
-	return &exit{status: status, err: fmt.Errorf("%s: cannot start the command: %w", name, err)}
-}
-
-// jobError returns the exit for err, with which the job failed, or nil if err is nil.
-func jobError(name string, o job.Outcome, err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case o.NotStarted:
-		return startError(name, err)
-	}
-	return &exit{status: 126, err: fmt.Errorf("%s: %w", name, err)}
 }
 
 // acquire locks every key in set, unless an error or a fatal signal comes first. The

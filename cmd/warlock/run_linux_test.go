@@ -123,49 +123,6 @@ func TestCommandInheritsIgnoredSignals(t *testing.T) {
 	child.Start(t, cmd).WantExit(3)
 }
 
-func TestCommandCannotBeStarted(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for name, status := range map[string]int{
-			"no-such-command": 127, "./no/file": 127, "/": 126,
-		} {
-			begin(t, s, "run k --", name).wait(status).reports(name + ": cannot start…")
-		}
-	})
-}
-
-// program returns the path of a new executable file. A child writes it: if this process did,
-// a parallel fork could keep it open for writing, and it could not be run.
-func program(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "program")
-	child.Start(t, exec.Command("install", fileOf(t, text), path)).WantExit(0)
-	return path
-}
-
-func TestKindsOfProgram(t *testing.T) {
-	for name, c := range map[string]struct {
-		text    string
-		status  int
-		holders int // under --min-hold, afterwards
-	}{
-		"script without #!":   {`[ "$1/$#" = "a b/2" ] && exit 3`, 3, 1},
-		"empty file":          {"", 0, 1},
-		"missing interpreter": {"#!/no/such/shell\n", 127, 0},
-		"foreign binary":      {"\x7fELF\nexit 3\n", 126, 0},
-		"data":                {"\x00\nexit 3\n", 126, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := redistest.Start(t)
-			child.Start(t, command(s, "run", "--ttl", "10m", "--min-hold", "50m", "k", "--",
-				program(t, c.text), "a b", "-c")).WantExit(c.status)
-			if got := len(inspect(t, s, "k").Holders); got != c.holders {
-				t.Errorf("the lock has %d holders, want %d", got, c.holders)
-			}
-		})
-	}
-}
-
 // On TERM, a worker lets its child finish. Forwarding TERM would kill the child.
 func TestSignalCommandOnly(t *testing.T) {
 	t.Parallel()
@@ -254,6 +211,40 @@ func TestPasswordFromAPipe(t *testing.T) {
 	s := redistest.Start(t, "--requirepass", "pw")
 	child.Start(t, inShell(t, s, "sh", "-c", `mkfifo pipe; echo pw >pipe &
 		exec warlock run --password-file pipe --ttl 10m k -- sh -c 'exit 3'`)).WantExit(3)
+}
+
+// The next holder must not run beside a step that has outlived its script.
+func TestLockIsHeldForLeftovers(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	p := child.Start(t, runScript(s, `timeout 1000 sh -c 'trap "" TERM; echo go; read line'; true`))
+	p.Await("go\n")
+	p.Signal(unix.SIGTERM)
+	p.Await(`holding lock "k" until these processes exit`)
+	wantLock(t, s, "k", 1, 0)
+	p.Send("finish")
+	p.WantExit(143)
+	wantLock(t, s, "k", 0, 0)
+}
+
+// A child that warlock inherits is not part of the job. This one waits for warlock to exit.
+func TestInheritedChildIsNotAwaited(t *testing.T) {
+	t.Parallel()
+	child.Start(t, inShell(t, redistest.Start(t), "bash", "-c", `mkfifo log; set -m; cat log &
+		exec warlock run --ttl 10m k -- sh -c 'exit 3' >log`)).WantExit(3)
+}
+
+func TestGuardKillsOtherGroups(t *testing.T) {
+	const step = "timeout 1000 " + parentAndChild
+	for _, script := range []string{step + "; true", step + " &"} {
+		t.Run(script, func(t *testing.T) {
+			t.Parallel()
+			p := child.Start(t, runScript(redistest.Start(t), script))
+			_, sleeper := pids(t, p)
+			p.Kill()
+			waitGone(t, sleeper)
+		})
+	}
 }
 
 func TestNoOrphans(t *testing.T) {

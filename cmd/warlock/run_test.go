@@ -3,7 +3,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -308,12 +307,14 @@ func TestUnconfirmedReleaseWithMinHold(t *testing.T) {
 	})
 }
 
-func TestFailureAfterTheStart(t *testing.T) {
+func TestFlagsOfFlock(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		c := begin(t, s, "run k -- sleep")
-		c.jobErr = errors.New("unknown status")
-		c.finish <- job.Outcome{}
-		c.wait(126).reports("sleep: unknown status")
+		for line, cure := range map[string]string{
+			"run -n k true": "--try", "run --nonblock k -- true": "--try",
+			"run -w 5 k -- true": "--wait", "run k -c true": "…-- sh -c 'COMMAND'",
+		} {
+			begin(t, s, line).wait(exitUsage).reports("unknown …: use " + cure + "…")
+		}
 	})
 }
 

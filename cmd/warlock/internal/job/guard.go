@@ -5,6 +5,7 @@ package job
 import (
 	"bufio"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -17,10 +18,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A guard is a watchdog process that kills the command if this process dies or
+// A guard is a watchdog process that kills the job if this process dies or
 // stalls. It reads these messages from a pipe:
 //
-//	group N      kill this process group at EOF or at the deadline
+//	tree JSON    kill the processes of this tree at EOF or at the deadline
 //	deadline N   set the deadline, in nanoseconds on CLOCK_MONOTONIC
 //	done         exit without killing anything
 //
@@ -56,8 +57,11 @@ func startGuard() (*guard, error) {
 	return &guard{pipe: write}, nil
 }
 
-// watch sends the guard the process group to kill.
-func (g *guard) watch(group int) { _ = g.send("group %d\n", group) }
+// watch sends the guard the processes to kill.
+func (g *guard) watch(t *tree) {
+	text, _ := json.Marshal(t) // cannot fail
+	_ = g.send("tree %s\n", text)
+}
 
 // setDeadline sends the guard a new deadline, and reports whether the guard is alive.
 func (g *guard) setDeadline(deadline time.Time) bool {
@@ -114,14 +118,13 @@ func Guard() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGTSTP)
 	nameProcess(guardName)
 	closeInherited()
-	in, parent := bufio.NewReader(os.Stdin), unix.Getppid()
+	in := bufio.NewReader(os.Stdin)
 	var w target
 	for {
 		// Read pending messages before enforcing the deadline: if this process was
 		// stopped, a later deadline may be waiting in the pipe.
 		if in.Buffered() == 0 && !waitReadable(w.due) {
 			w.kill()
-			w.killUnreported(parent)
 			w.due = 0
 			continue
 		}
@@ -173,46 +176,26 @@ func waitReadable(due int64) bool {
 
 // A target is what a guard has to kill, and when.
 type target struct {
-	group int   // process group, or 0 if not yet known
-	due   int64 // deadline in monotonic nanoseconds, or 0 if none
+	tree *tree // nil if not yet known
+	due  int64 // deadline in monotonic nanoseconds, or 0 if none
 }
 
 // apply handles a message from the parent.
 func (w *target) apply(line string) {
-	what, value, _ := strings.Cut(line, " ")
-	var n int64
-	if _, err := fmt.Sscan(value, &n); err != nil {
-		return
-	}
-	switch what {
-	case "group":
-		w.group = int(n)
+	switch what, value, _ := strings.Cut(line, " "); what {
+	case "tree":
+		_ = json.Unmarshal([]byte(value), &w.tree)
 	case "deadline":
-		w.due = n
+		_, _ = fmt.Sscan(value, &w.due)
 	}
 }
 
 func (w *target) kill() {
-	if w.group > 1 {
-		killGroup(w.group)
-	}
-}
-
-// killUnreported kills the groups led by the parent's children, in case the parent was
-// stopped before it could send the group. It does nothing if the parent has died, because
-// its children then belong to another process, along with unrelated ones.
-func (w *target) killUnreported(parent int) {
-	if w.group != 0 || parent <= 1 || unix.Getppid() != parent {
+	if w.tree == nil {
 		return
 	}
-	for _, group := range childGroups(parent, unix.Getpid()) {
-		killGroup(group)
+	w.tree.add(w.tree.members())
+	for _, group := range w.tree.Groups {
+		_ = unix.Kill(-group, unix.SIGKILL)
 	}
-}
-
-// killGroup kills a process group and any descendants that have left it.
-func killGroup(group int) {
-	escaped := findEscaped(group, nil)
-	_ = unix.Kill(-group, unix.SIGKILL)
-	signalAll(escaped, unix.SIGKILL)
 }

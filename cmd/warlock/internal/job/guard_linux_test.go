@@ -1,6 +1,7 @@
 package job
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -19,8 +20,8 @@ import (
 // This keeps the main thread for TestMain, so that no test runs on it.
 func init() { runtime.LockOSThread() }
 
-// No test of this package is parallel: a guard may kill every process group that a child of
-// the test binary leads.
+// No test of this package is parallel: Run takes every new child of the test binary for a
+// process of its job.
 func TestMain(m *testing.M) {
 	if IsGuard() {
 		Guard()
@@ -52,44 +53,56 @@ func wantKilledBy(t *testing.T, p *child.Process, want syscall.Signal) {
 	}
 }
 
+// treeOf returns a tree that has only group.
+func treeOf(group int) *tree { return &tree{Session: -1, Groups: []int{group}} }
+
+// message returns the line that tells a guard about t.
+func message(t *tree) string {
+	text, _ := json.Marshal(t)
+	return fmt.Sprintf("tree %s\n", text)
+}
+
 func TestGuardKills(t *testing.T) {
-	for name, c := range map[string]struct {
-		input string
-		eof   bool
-	}{
-		"when its parent is gone": {"group GROUP\n", true},
-		"at the deadline":         {"group GROUP\ndeadline 1\n", false},
-		"an unreported group":     {"deadline 1\n", false},
+	for name, order := range map[string]func(guard *child.Process, unstarted *tree, group int){
+		"when its parent is gone": func(guard *child.Process, _ *tree, group int) {
+			guard.Send(message(treeOf(group)))
+			guard.CloseInput()
+		},
+		"at the deadline": func(guard *child.Process, _ *tree, group int) {
+			guard.Send(message(treeOf(group)) + "deadline 1")
+		},
+		"an unreported group": func(guard *child.Process, unstarted *tree, _ int) {
+			guard.Send(message(unstarted) + "deadline 1")
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			unstarted := newTree()
 			p, group := startGroup(t)
-			guard := child.Start(t, guardCommand())
-			guard.Send(strings.Replace(c.input, "GROUP", fmt.Sprint(group), 1))
-			if c.eof {
-				guard.CloseInput()
-			}
+			order(child.Start(t, guardCommand()), unstarted, group)
 			wantKilledBy(t, p, unix.SIGKILL)
 		})
 	}
 }
 
 func TestGuardSpares(t *testing.T) {
-	// A guard that was stopped finds an expired deadline followed by a later one.
-	// The padding puts the expired one at the end of its buffer, so that the later
-	// one is still unread.
-	const buffer = 4096
-	stale := "group GROUP\ndeadline 1\n"
-	stale = strings.Repeat("\n", buffer-len(stale)-2) + stale // the group has 7 digits
 	later := fmt.Sprintf("deadline %d\n", monotonic()+int64(time.Hour))
-	for name, input := range map[string]string{
-		"after its dismissal":              "group GROUP\ndone\n",
-		"others if its parent is gone":     "",
-		"a group whose lease was extended": stale + later + "done\n",
+	for name, input := range map[string]func(tree string) string{
+		"after its dismissal":          func(tree string) string { return tree + "done\n" },
+		"others if its parent is gone": func(string) string { return message(newTree()) },
+
+		// A guard that was stopped finds an expired deadline followed by a later one.
+		// The padding puts the expired one at the end of its buffer, so that the later
+		// one is still unread.
+		"a group whose lease was extended": func(tree string) string {
+			const buffer = 4096
+			stale := tree + "deadline 1\n"
+			return strings.Repeat("\n", buffer-len(stale)) + stale + later + "done\n"
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, group := startGroup(t)
 			r, w := pipe(t)
-			fmt.Fprint(w, strings.Replace(input, "GROUP", fmt.Sprintf("%7d", group), 1))
+			fmt.Fprint(w, input(message(treeOf(group))))
 			w.Close()
 			cmd := guardCommand()
 			cmd.Stdin = r
@@ -133,7 +146,7 @@ func TestDeadGuardIsReplaced(t *testing.T) {
 	p, group := startGroup(t)
 	r, w := pipe(t)
 	r.Close()
-	j := &job{lease: newLease().Lease, guard: &guard{pipe: w}, group: group}
+	j := &job{lease: newLease().Lease, guard: &guard{pipe: w}, tree: treeOf(group)}
 	j.check(time.Now())
 	j.guard.pipe.Close() // as the death of this process would
 	wantKilledBy(t, p, unix.SIGKILL)

@@ -5,29 +5,28 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/warlock-go/warlock/internal/test/child"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A testLease outlives its test, unless the test closes lost.
 type testLease struct {
 	Lease
-	lost  chan struct{}
-	polls atomic.Int64 // calls of Deadline
+	lost chan struct{}
 }
 
 func newLease() *testLease {
 	l := &testLease{lost: make(chan struct{})}
 	deadline := time.Now().Add(10 * time.Hour)
-	l.Lease = Lease{TTL: 10 * time.Hour, Lost: l.lost, Deadline: func() time.Time {
-		l.polls.Add(1)
-		return deadline
-	}}
+	l.TTL, l.Lost, l.Deadline = 10*time.Hour, l.lost, func() time.Time { return deadline }
 	return l
 }
 
@@ -107,6 +106,9 @@ func TestLostLeaseEndsTheCommand(t *testing.T) {
 		"its child ignores TERM": {stubborn + "; true", soon},
 		// timeout(1) moves itself and its command to a new process group.
 		"its child left the group": {"timeout 1000 " + stubborn + "; true", soon},
+		"its child has a session":  {"setsid -w " + stubborn + "; true", soon},
+		"its orphan left the group": {
+			"exec 3<&0; (timeout 1000 " + stubborn + " <&3 &); exec sleep 1000", soon},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLease()
@@ -158,31 +160,73 @@ func TestGuardEndsTheCommandOfAStalledSupervisor(t *testing.T) {
 	var pid int
 	fmt.Sscan(s.line(), &pid)
 	expired.Store(true)
-	ended := make(chan struct{})
-	go func() {
-		process{pid: pid}.wait()
-		close(ended)
-	}()
-	receive(t, ended)
+	redistest.Eventually(t, func() bool {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return stat == nil || strings.Contains(string(stat), ") Z ")
+	}, "the guard kills the command")
 	close(resume)
 	s.wantEnd(Outcome{Status: 137, LeaseEnded: true, TermRequested: true})
 }
 
-// TERM ends the command but not its child. Run waits for the child, without polling.
+// However the command ends, Run waits for what it leaves behind, and says so.
 func TestRunWaitsForLeftovers(t *testing.T) {
-	l := newLease()
-	s := startScript(t, stubborn+"; true", 0, l.Lease)
-	want := "sh (" + s.line() + ")"
+	for name, c := range map[string]struct {
+		form   string // of the command
+		signal syscall.Signal
+	}{
+		"child":                     {"%s; true", unix.SIGTERM},
+		"other group":               {"timeout 1000 %s; true", unix.SIGTERM},
+		"other group after HUP":     {"timeout 1000 nohup %s; true", unix.SIGHUP},
+		"other group after USR1":    {"timeout 1000 %s; true", unix.SIGUSR1},
+		"background":                {"exec 3<&0; %s <&3 &", 0},
+		"background in other group": {"exec 3<&0; env -i timeout 1000 %s <&3 &", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startScript(t, fmt.Sprintf(c.form, stubborn), 0, newLease().Lease)
+			named, want := "sh ("+s.line()+")", Outcome{}
+			if c.signal != 0 {
+				s.signals <- c.signal
+				want = Outcome{Status: 128 + int(c.signal), TermRequested: c.signal != unix.SIGUSR1}
+			}
+			if got := receive(t, s.leftovers); !strings.Contains(got, named) {
+				t.Errorf("Run waits for %q, want %q", got, named)
+			}
+			s.input.Close()
+			s.wantEnd(want)
+		})
+	}
+}
+
+// A step in its own group misses the signal that kills its shell, so Run passes it on.
+func TestSignalReachesAnOrphanedGroup(t *testing.T) {
+	const step = `sh -c 'trap "echo signaled; exit" TERM; echo ready; while :; do :; done'`
+	s := startScript(t, "timeout 1000 "+step+"; true", 0, newLease().Lease)
+	s.line()
 	s.signals <- unix.SIGTERM
-	if got := receive(t, s.leftovers); got != want {
-		t.Errorf("Run waits for %q, want %q", got, want)
+	if got, unread := s.wait(); got.Status != 143 || !strings.HasPrefix(unread, "signaled\n") {
+		t.Errorf("outcome %+v after the output %q", got, unread)
 	}
-	s.input.Close()
-	s.wantEnd(Outcome{Status: 143, TermRequested: true})
-	// Twice before the start, then at the start, the command's exit and the child's exit.
-	if n := l.polls.Load(); n > 5 {
-		t.Errorf("Run woke up %d times, want at most 5", n)
+}
+
+// A process becomes a daemon without a notification, perhaps long after the command has exited.
+func TestLeftoverBecomesADaemon(t *testing.T) {
+	s := startScript(t, "exec 3<&0; (read line; exec setsid cat) <&3 &", 0, newLease().Lease)
+	receive(t, s.leftovers)
+	fmt.Fprintln(s.input, "detach")
+	if got := receive(t, s.outcome); got != (Outcome{}) {
+		t.Errorf("outcome %+v", got)
 	}
+	fmt.Fprintln(s.input, "still here")
+	s.line()
+}
+
+func TestLostLeaseEndsLeftovers(t *testing.T) {
+	l := newLease()
+	s := startScript(t, "exec 3<&0; timeout 1000 "+stubborn+" <&3 &", 10*time.Millisecond, l.Lease)
+	s.line()
+	receive(t, s.leftovers)
+	close(l.lost)
+	s.wantEnd(Outcome{LeaseEnded: true, TermRequested: true})
 }
 
 func receive[T any](t *testing.T, c <-chan T) (v T) {
@@ -193,20 +237,4 @@ func receive[T any](t *testing.T, c <-chan T) (v T) {
 		t.Fatalf("nothing received within %v", child.Limit)
 	}
 	return v
-}
-
-// killAt may pass between a check and the decision to return.
-func TestLeftoversAreAwaitedUntilKilled(t *testing.T) {
-	p, group := startGroup(t)
-	_, w := pipe(t)
-	j := &job{
-		lease: newLease().Lease, guard: &guard{pipe: w}, kill: unix.Kill, group: group,
-		termRequested: true, leaseEnded: true, killAt: time.Now(),
-	}
-	j.check(j.killAt.Add(-time.Nanosecond))
-	if !j.hasLeftovers() {
-		t.Fatal("the lock would be released while a process of the command runs")
-	}
-	j.check(j.killAt)
-	wantKilledBy(t, p, unix.SIGKILL)
 }

@@ -3,11 +3,11 @@
 package job
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"os/exec"
 	"os/signal"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -15,32 +15,29 @@ import (
 
 // start starts the command in its own process group, in the foreground if it is
 // interactive.
-func (j *job) start(c Command) error {
+func (j *job) start(c Command) (err error) {
 	attr := procAttr()
 	attr.Setpgid = true
 	if j.terminal.isInteractive(c.Files) {
 		attr.Foreground, attr.Ctty = true, j.terminal.fd()
-		j.foreground = true
 	}
 	if j.terminal.file != nil {
 		signal.Notify(j.signals, unix.SIGTSTP)
 	}
-	reaping.RLock()
-	pid, err := spawn(c, attr)
+	c.Env = append(c.Env, j.tree.Mark)
+	j.command, err = spawn(c, attr)
 	signal.Ignore(unix.SIGTTOU) // to take the terminal back; too late for the child to inherit
 	if err != nil {
-		reaping.RUnlock()
-		if j.foreground { // the child may have taken the terminal before it failed
+		if attr.Foreground { // the child may have taken the terminal before it failed
 			j.terminal.setForeground(j.terminal.own)
 		}
 		return err
 	}
-	states := make(chan unix.WaitStatus)
-	j.group, j.states = pid, states
-	go func() {
-		defer reaping.RUnlock()
-		waitChild(pid, states)
-	}()
+	if attr.Foreground {
+		j.foreground = j.command
+	}
+	j.tree.Groups = []int{j.command}
+	j.guard.watch(j.tree)
 	return nil
 }
 
@@ -61,35 +58,21 @@ func spawn(c Command, attr *unix.SysProcAttr) (pid int, err error) {
 // isText reports whether a file may be a script, rather than a program for another machine.
 // Like shells, it looks for a zero byte in the first line.
 func isText(path string) bool {
-	f, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	head := make([]byte, 128)
-	n, _ := f.Read(head)
-	line, _, _ := bytes.Cut(head[:n], []byte("\n"))
-	return !bytes.Contains(line, []byte{0}) && !bytes.HasPrefix(line, []byte("\x7fELF"))
+	line, err := FirstLine(path)
+	return err == nil && !strings.Contains(line, "\x00") && !strings.HasPrefix(line, "\x7fELF")
 }
 
-// waitChild sends each stop of the child pid to states, then its final status, and closes
-// states. In PID 1 it also reaps all other children, in place of ReapOrphans.
-func waitChild(pid int, states chan<- unix.WaitStatus) {
-	defer close(states)
-	awaited := pid
-	if isInit() {
-		awaited = anyChild
-	}
+// reap handles every child that has exited or stopped: the command, and adopted orphans.
+func (j *job) reap() {
 	for {
 		var s unix.WaitStatus
-		switch changed, err := unix.Wait4(awaited, &s, unix.WUNTRACED, nil); {
-		case err != nil && err != unix.EINTR: // already reaped
+		switch pid, _ := unix.Wait4(anyChild, &s, unix.WNOHANG|unix.WUNTRACED, nil); {
+		case pid <= 0:
 			return
-		case changed == pid:
-			states <- s
-			if s.Exited() || s.Signaled() {
-				return
-			}
+		case s.Stopped():
+			j.onStop(pid, s.StopSignal())
+		case pid == j.command && j.exited == nil:
+			j.onExit(s)
 		}
 	}
 }
@@ -97,9 +80,8 @@ func waitChild(pid int, states chan<- unix.WaitStatus) {
 // anyChild makes wait4(2) wait for any child.
 const anyChild = -1
 
-// reaping is read-locked from the start of a command until it is reaped, so that ReapOrphans
-// cannot take its exit status.
-var reaping sync.RWMutex
+// reaping is held by whoever reaps this process's children: Run, or else ReapOrphans.
+var reaping sync.Mutex
 
 // isInit reports whether this is PID 1, such as the first process in a container.
 func isInit() bool { return os.Getpid() == 1 }

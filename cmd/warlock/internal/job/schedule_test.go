@@ -55,7 +55,8 @@ func TestCommandEndsBeforeTheLease(t *testing.T) {
 
 func TestSignalCommandOnly(t *testing.T) {
 	var sent []string
-	j := &job{commandOnly: true, lease: schedule{ttl: time.Hour}.lease(), group: noGroup}
+	j := fakeJob(t, schedule{ttl: time.Hour})
+	j.commandOnly = true
 	j.kill = func(pid int, s syscall.Signal) error {
 		to := map[int]string{noGroup: "command", -noGroup: "group"}[pid]
 		sent = append(sent, unix.SignalName(s)+" "+to)
@@ -68,37 +69,39 @@ func TestSignalCommandOnly(t *testing.T) {
 	}
 	j.terminate(time.Now()) // the lease is lost
 	j.exited = new(unix.WaitStatus)
-	j.forward(unix.SIGINT)
+	j.forward(unix.SIGHUP)
 	want := []string{
 		"SIGTERM command", "SIGUSR1 command", "SIGTSTP group", "SIGCONT group", "SIGWINCH group",
-		"SIGTERM group", "SIGCONT group", "SIGINT group",
+		"SIGTERM group", "SIGCONT group", "SIGHUP group",
 	}
 	if !slices.Equal(sent, want) {
 		t.Errorf("sent %q, want %q", sent, want)
 	}
 }
 
-func (c schedule) test(t *testing.T) {
-	start := time.Now()
+// fakeJob returns a job without processes.
+func fakeJob(t *testing.T, c schedule) *job {
 	_, w := pipe(t)
-	states := make(chan unix.WaitStatus, 1)
-	j := &job{
+	return &job{
 		grace: c.grace, lease: c.lease(), terminal: new(terminal), guard: &guard{pipe: w},
-		group: noGroup, states: states,
+		command: noGroup, tree: &tree{Session: -1, Groups: []int{noGroup}},
 	}
+}
+
+func (c schedule) test(t *testing.T) {
+	start, j := time.Now(), fakeJob(t, c)
 	var sent []string
 	j.kill = func(_ int, s syscall.Signal) error {
 		event := fmt.Sprint(unix.SignalName(s), " ", time.Since(start))
-		if s == unix.SIGKILL && !slices.Contains(sent, event) {
-			states <- unix.WaitStatus(s)
+		if s == unix.SIGKILL {
+			j.onExit(unix.WaitStatus(s))
 		}
 		sent = append(sent, event)
 		return nil
 	}
-	got, err := j.supervise()
 	outcome := Outcome{Status: 137, LeaseEnded: true, TermRequested: true}
-	if got != outcome || err != nil {
-		t.Errorf("outcome %+v, %v; want %+v", got, err, outcome)
+	if got := j.supervise(); got != outcome {
+		t.Errorf("outcome %+v, want %+v", got, outcome)
 	}
 	want := []string{
 		"SIGTERM " + c.term.String(), "SIGCONT " + c.term.String(), "SIGKILL " + c.kill.String(),

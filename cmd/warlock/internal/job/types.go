@@ -1,15 +1,13 @@
 // Package job runs a command for as long as a lease is valid.
 //
-// The command runs in its own process group, with two guarantees:
+// A job is the command and all that it starts, except daemons. (On systems other than Linux, it
+// is the command's process group.) There are three guarantees:
 //
-//  1. The group is gone by the lease deadline. When the lease is lost or about
-//     to expire, the group gets SIGTERM, and SIGKILL before the deadline.
-//  2. The group does not outlive this process. A separate guard process kills it
+//  1. Run does not return while a process of the job runs.
+//  2. The job is gone by the lease deadline. When the lease is lost or about
+//     to expire, the job gets SIGTERM, and SIGKILL before the deadline.
+//  3. The job does not outlive this process. A separate guard process kills it
 //     if this process dies, or at the deadline if this process is stopped.
-//
-// Neither covers a process that leaves the group, such as a daemon. On Linux,
-// such a process is still terminated when the lease is lost, if it has an
-// ancestor in the group at that time.
 package job
 
 import (
@@ -30,7 +28,7 @@ type Command struct {
 	SignalCommandOnly bool
 
 	// OnLeftovers is called with the names of the remaining processes if Run is
-	// still waiting for them a second after the command exited.
+	// still waiting for them about a second after the command exited.
 	OnLeftovers func(names string)
 }
 

@@ -1,0 +1,57 @@
+//go:build unix
+
+package job
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// The kernel reports when a child exits, but not when it becomes a daemon. So leftovers
+	// are also polled, at intervals that double between these limits.
+	minLeftoverPoll, maxLeftoverPoll = 10 * time.Millisecond, time.Second
+
+	leftoverReportDelay = time.Second // how long leftovers may run before they are reported
+	maxNamed            = 5           // how many of them the report names
+)
+
+// checkLeftovers looks for processes that have outlived the command. It returns when to look
+// again, or false if there are none.
+func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
+	j.tree.prune()
+	left := j.tree.members()
+	added := j.tree.add(orphans(left))
+	j.guard.watch(j.tree)
+	if j.termSignal != 0 { // their parents have exited, perhaps without passing it on
+		j.signalGroups(added, j.termSignal)
+		j.signalGroups(added, unix.SIGCONT)
+	}
+	if len(j.tree.Groups) == 0 {
+		return now, false
+	}
+	waited := now.Sub(j.exitedAt)
+	if waited >= leftoverReportDelay && !j.reported && !j.leaseEnded {
+		j.reported = true
+		j.onLeftovers(describe(left, j.tree.Groups[0]))
+	}
+	return now.Add(min(max(waited, minLeftoverPoll), maxLeftoverPoll)), true
+}
+
+// describe names the processes for display, or their group if none is visible.
+func describe(processes []process, group int) string {
+	if len(processes) == 0 {
+		return fmt.Sprint("process group ", group)
+	}
+	var names []string
+	for _, p := range processes[:min(len(processes), maxNamed)] {
+		names = append(names, fmt.Sprintf("%s (%d)", p.name, p.pid))
+	}
+	if more := len(processes) - maxNamed; more > 0 {
+		names = append(names, fmt.Sprint(more, " more"))
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
+)
+
+const (
+	inShellForm = `"warlock run KEY -- sh -c 'COMMAND'"`
+	crlfCure    = "the script has Windows line endings (CRLF): convert it with dos2unix"
+)
+
+// runProgram runs the command line args while set is held. It finds the program only now,
+// because the previous holder may have been replacing it.
+func (r *runner) runProgram(
+	cmd *cobra.Command, set *lockSet, args []string, signals chan os.Signal,
+) (job.Outcome, error) {
+	path, err := exec.LookPath(args[0])
+	if err != nil && !errors.Is(err, exec.ErrDot) { // shells search relative directories too
+		return job.Outcome{NotStarted: true}, startError(args[0], "", errors.Unwrap(err))
+	}
+	outcome, err := r.runJob(job.Command{
+		Path: path, Args: args, Env: append(os.Environ(), set.environment()...),
+		Files: [3]*os.File{os.Stdin, os.Stdout, os.Stderr}, Grace: r.killAfter,
+		SignalCommandOnly: r.commandOnly,
+		OnLeftovers: func(names string) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: holding %s until these processes exit: %s\n",
+				set.names(), names)
+		},
+	}, set.lease(), signals)
+	if err != nil {
+		return outcome, startError(args[0], path, err)
+	}
+	if outcome.Status == exitNotFound && hasCRLF(path) { // env(1) looked for "bash\r"
+		fmt.Fprintf(cmd.ErrOrStderr(), "warlock: %s: %s\n", args[0], crlfCure)
+	}
+	return outcome, nil
+}
+
+// startError returns the exit for a command that cannot be started, with the status that a
+// shell would use. path is where the program was found, or "".
+func startError(name, path string, err error) error {
+	status := exitNotFound
+	switch {
+	case !errors.Is(err, exec.ErrNotFound) && !errors.Is(err, fs.ErrNotExist):
+		status = exitNotExecutable
+	case hasCRLF(path):
+		err = errors.New(crlfCure)
+	case path != "":
+		err = fmt.Errorf("its interpreter is missing: %w", err)
+	case strings.ContainsAny(name, " ;&|"):
+		err = fmt.Errorf("%w; for a line of shell code, use %s", err, inShellForm)
+	}
+	return &exit{status: status, err: fmt.Errorf("%s: cannot start the command: %w", name, err)}
+}
+
+// hasCRLF reports whether path is a script whose first line ends in CRLF.
+func hasCRLF(path string) bool {
+	line, _ := job.FirstLine(path)
+	return strings.HasSuffix(line, "\r")
+}
