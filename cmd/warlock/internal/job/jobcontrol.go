@@ -53,7 +53,7 @@ func (j *job) suspend(group int, sig syscall.Signal) {
 func orphaned() bool {
 	own := unix.Getpgrp()
 	session, _ := unix.Getsid(0)
-	for pid := unix.Getppid(); pid > 0; pid = parentOf(pid) {
+	for pid := unix.Getppid(); pid > 0; pid = (process{pid: pid}).parent() {
 		if group, err := unix.Getpgid(pid); err != nil || group == own {
 			continue
 		}
@@ -61,14 +61,4 @@ func orphaned() bool {
 		return err != nil || sid != session
 	}
 	return true
-}
-
-// parentOf returns the parent of a process, or 0.
-func parentOf(pid int) int {
-	for _, p := range processes() {
-		if p.pid == pid {
-			return p.parent
-		}
-	}
-	return 0
 }

@@ -48,7 +48,7 @@ func describe(processes []process, group int) string {
 	}
 	var names []string
 	for _, p := range processes[:min(len(processes), maxNamed)] {
-		names = append(names, fmt.Sprintf("%s (%d)", p.name, p.pid))
+		names = append(names, fmt.Sprintf("%s (%d)", p.name(), p.pid))
 	}
 	if more := len(processes) - maxNamed; more > 0 {
 		names = append(names, fmt.Sprint(more, " more"))

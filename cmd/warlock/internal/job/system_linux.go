@@ -34,7 +34,7 @@ func executable() (string, error) {
 // adoptOrphans makes this process, instead of PID 1, the parent of its orphaned descendants.
 func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// processes reads the process table. It returns nil if /proc is missing, or belongs to another
+// processes lists all processes. It returns nil if /proc is missing, or belongs to another
 // PID namespace.
 func processes() (all []process) {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
@@ -42,23 +42,32 @@ func processes() (all []process) {
 	}
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		head, tail, _ := strings.CutLast(string(stat), ")") // the name may contain anything
-		p, state := process{pid: pid}, ""
-		_, p.name, _ = strings.Cut(head, "(")
-		if _, err := fmt.Sscan(tail, &state, &p.parent, &p.group, &p.session); err == nil {
-			all = append(all, p)
+		if pid, err := strconv.Atoi(entry.Name()); err == nil {
+			group, _ := unix.Getpgid(pid)
+			session, _ := unix.Getsid(pid)
+			all = append(all, process{pid: pid, group: group, session: session})
 		}
 	}
 	return all
 }
 
+// read returns a file from p's directory in /proc, or "" if p has gone.
+func (p process) read(file string) string {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.pid, file))
+	return string(text)
+}
+
+func (p process) name() string { return strings.TrimSpace(p.read("comm")) }
+
+// parent returns the ID of p's parent, or 0 if p has gone.
+func (p process) parent() (pid int) {
+	_, afterName, _ := strings.CutLast(p.read("stat"), ")") // the name may contain anything
+	var state string
+	_, _ = fmt.Sscan(afterName, &state, &pid)
+	return pid
+}
+
 // hasVariable reports whether p was started with variable, a NAME=VALUE, in its environment.
 func (p process) hasVariable(variable string) bool {
-	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.pid))
-	return slices.Contains(strings.Split(string(environment), "\x00"), variable)
+	return slices.Contains(strings.Split(p.read("environ"), "\x00"), variable)
 }

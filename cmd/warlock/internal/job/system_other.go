@@ -18,4 +18,6 @@ func executable() (string, error) { return os.Executable() }
 
 func adoptOrphans()                     {}
 func processes() []process              { return nil }
+func (process) name() string            { return "" }
+func (process) parent() int             { return 0 }
 func (process) hasVariable(string) bool { return false }

@@ -11,10 +11,7 @@ import (
 )
 
 // A process is an entry in the process table.
-type process struct {
-	name                        string
-	pid, parent, group, session int
-}
+type process struct{ pid, group, session int }
 
 // A tree says which processes belong to a job: the command and all that descend from it,
 // except daemons. A daemon is a process that has left the session and whose parent has exited.
@@ -48,21 +45,29 @@ func newTree() *tree {
 	return t
 }
 
-// members returns the job's processes, parents first. It finds none without a process table.
+// members returns the job's processes. It finds none without a process table.
 //
 // The table is not read atomically, so it can lack a process that was just forked. But its
 // parent is there, at least as a zombie, provided that the caller reaps nothing meanwhile.
 func (t *tree) members() (members []process) {
-	children := make(map[int][]process)
+	var others []process
 	for _, p := range processes() {
 		switch {
 		case slices.Contains(t.Foreign, p.group):
 		case slices.Contains(t.Groups, p.group),
-			p.session == t.Session && (p.parent == t.Supervisor || p.hasVariable(t.Mark)):
+			p.session == t.Session && (p.parent() == t.Supervisor || p.hasVariable(t.Mark)):
 			members = append(members, p)
 		default:
-			children[p.parent] = append(children[p.parent], p)
+			others = append(others, p)
 		}
+	}
+	if len(members) == 0 { // as after most commands; reading every parent is slow
+		return nil
+	}
+	children := make(map[int][]process)
+	for _, p := range others {
+		parent := p.parent()
+		children[parent] = append(children[parent], p)
 	}
 	for i := 0; i < len(members); i++ {
 		members = append(members, children[members[i].pid]...)
@@ -93,7 +98,8 @@ func orphans(members []process) []process {
 		isMember[p.pid] = true
 	}
 	return slices.DeleteFunc(slices.Clone(members), func(p process) bool {
-		return isMember[p.parent]
+		parent := p.parent()
+		return parent == 0 || isMember[parent]
 	})
 }
 
