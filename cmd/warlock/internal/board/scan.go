@@ -14,6 +14,7 @@ import (
 // A scanner discovers locks by scanning for their fence and queue keys. It
 // starts over after each complete pass, and resumes after an error.
 type scanner struct {
+	pattern  string   // for the keys of the locks
 	patterns []string // SCAN patterns; empty if the lock's key was given exactly
 
 	known      map[string]string // lock key to queue key (or ""), from the last complete pass
@@ -35,6 +36,7 @@ func newScanner(pattern string) *scanner {
 	if pattern == "" {
 		pattern = "*"
 	}
+	s.pattern = pattern
 	if !strings.ContainsAny(pattern, `*?[\`) {
 		s.known, s.completed, s.singlePass = map[string]string{pattern: ""}, true, true
 		return s
@@ -53,9 +55,10 @@ func newScanner(pattern string) *scanner {
 var companion = regexp.MustCompile(
 	`(?s)^(?:warlock:\{(.+)\}|([^{]*\{[^}]+\}.*):warlock):(?:fence|queue)$`)
 
-// record records the lock that the fence or queue key name belongs to.
+// record records the lock that the fence or queue key name belongs to. The SCAN
+// patterns also find a few locks that do not match.
 func (s *scanner) record(name string) {
-	if m := companion.FindStringSubmatch(name); m != nil {
+	if m := companion.FindStringSubmatch(name); m != nil && Match(s.pattern, m[1]+m[2]) {
 		s.found[strings.Clone(m[1]+m[2])] = name[:len(name)-len("queue")] + "queue"
 	}
 }

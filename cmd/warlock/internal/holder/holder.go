@@ -26,11 +26,22 @@ const (
 	Data
 )
 
-// finishedID matches the ID that the library stores for the rest of a minimum
-// hold: the holder's ID, UUID:NUMBER[FLAGS][/OWNER], with a 0 before the number.
-// It must agree with protocol.MinHoldID.
-var finishedID = regexp.MustCompile(
-	`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}:0[1-9][0-9]*[mr]*(/|$)`)
+const uuid = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
+
+var (
+	// ownID matches the IDs that the library writes: UUID:NUMBER[FLAGS][/OWNER[%ofLIMIT]].
+	// It must agree with protocol.NewID and protocol.Label.
+	ownID = regexp.MustCompile(`^` + uuid + `:[0-9]{1,21}[mr]*` +
+		`(/([!-$&-9;-~]|%[0-9A-F]{2}){0,255}(%of[0-9]+)?)?$`)
+
+	// finishedID matches the ID that the library stores for the rest of a minimum hold: the
+	// holder's ID with a 0 before the number. It must agree with protocol.MinHoldID.
+	finishedID = regexp.MustCompile(`^` + uuid + `:0[1-9][0-9]*[mr]*(/|$)`)
+)
+
+// IsOwn reports whether id has the form of warlock's IDs. Any other ID is another program's
+// value, which may be confidential.
+func IsOwn(id string) bool { return ownID.MatchString(id) }
 
 // StateOf returns the state of h.
 func StateOf(h warlock.Holder) State {

@@ -1,10 +1,12 @@
 package holder
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -52,6 +54,31 @@ func TestReaderStates(t *testing.T) {
 			t.Error("a reader that Inspect left out counts as finished")
 		}
 	})
+}
+
+func TestIsOwn(t *testing.T) {
+	const uuid = "018f3c2a-77aa-4bcd-8def-0123456789ab"
+	for _, owner := range []string{"", "web-1/7", "a:01 %of\xff{}", strings.Repeat("語", 85)} {
+		label := protocol.Label(owner)
+		id := protocol.NewID(uuid, true, label)
+		for _, id := range []string{
+			id, protocol.RetainingID(id), protocol.MinHoldID(id),
+			protocol.NewID(uuid, false, protocol.PermitLabel(label, 5)),
+		} {
+			if !IsOwn(id) {
+				t.Errorf("%q is taken for another program's value", id)
+			}
+		}
+	}
+	for _, value := range []string{
+		"", "42", `{"name":"Ada"}`, uuid, uuid + ":x", "x" + uuid + ":1", uuid + ":1\n",
+		uuid + ":1/a b", uuid + `:1/{"name":"Ada"}`, uuid + ":1/a%ofsecret",
+		uuid + ":1/" + strings.Repeat("a", 256),
+	} {
+		if IsOwn(value) {
+			t.Errorf("%q is taken for an ID", value)
+		}
+	}
 }
 
 func TestForeignValueStates(t *testing.T) {
