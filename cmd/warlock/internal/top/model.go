@@ -212,10 +212,11 @@ func (m model) locks() []board.Lock {
 	})
 }
 
-// matches reports whether l's key, holders or waiters contain the filter.
+// matches reports whether l's key, holders or waiters contain the filter, or its key
+// matches the filter as a pattern.
 func (m model) matches(l board.Lock) bool {
 	has := func(text string) bool { return strings.Contains(text, m.filter) }
-	return has(quote(l.Key)) ||
+	return has(quote(l.Key)) || board.Match(m.filter, l.Key) ||
 		slices.ContainsFunc(l.Holders, func(h warlock.Holder) bool { return has(holderName(h)) }) ||
 		slices.ContainsFunc(l.Waiting, func(w warlock.Waiter) bool {
 			return has(name(w.Owner, w.ID))

@@ -323,6 +323,9 @@ func TestFilter(t *testing.T) {
 	if m, _ := apply(t, m, "/", "ctrl+u", "w", "0"); m.key != "invoice:42" {
 		t.Errorf("filter %q, a waiter, selects %q", m.filter, m.key)
 	}
+	if m, _ := apply(t, m, "/", "ctrl+u", tea.PasteMsg{Content: "inv*:4?"}); m.key != "invoice:42" {
+		t.Errorf("filter %q, a pattern, selects %q", m.filter, m.key)
+	}
 	if m, _ = apply(t, m, "/", "esc"); m.filter != "" || m.filtering {
 		t.Errorf("after esc while typing the filter is %q", m.filter)
 	}
