@@ -33,6 +33,7 @@ func newServe(s *settings) *cobra.Command {
 		Short: "Show a live view of the busiest locks in a browser",
 		Long: `serve runs a web server with a live list of the locks that have holders or
 waiters. PATTERN is a Redis glob pattern for keys, such as "lock:invoice:*".
+Other keys can be neither viewed nor broken.
 
 To require authentication, set a token with --token-file or $WARLOCK_TOKEN.
 A token is required unless the server listens on a loopback address.`,

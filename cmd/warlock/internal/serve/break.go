@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -10,15 +11,16 @@ import (
 )
 
 const (
-	maxBreakBytes = 4 << 20          // size limit of a break request
+	maxBreakBytes = 1 << 20          // size limit of a break request
+	maxIDLen      = 4096             // bytes at which warlock.Inspect truncates a value
 	breakTimeout  = 20 * time.Second // long, because each holder takes one Redis request
 
 	// csrfHeader carries the CSRF token. A cross-origin page cannot set it.
 	csrfHeader = "X-Warlock-Forgery"
 )
 
-// A breakResult is the response to a break request. Each requested holder's ID, as
-// encoded by ref, is in exactly one list.
+// A breakResult is the response to a break request. Each requested holder's reference is in
+// exactly one list.
 type breakResult struct {
 	Freed   []string `json:"freed"`   // held the lock and was released
 	NotHeld []string `json:"notHeld"` // no longer held the lock
@@ -38,20 +40,24 @@ func (s *Server) breakLock(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "cannot parse the request", http.StatusBadRequest)
 		return
 	}
-	key, ids := r.PostForm.Get("key"), r.PostForm["id"]
-	if key == "" || len(ids) == 0 {
-		http.Error(w, "the request needs a key and at least one id", http.StatusBadRequest)
+	key, refs := r.PostForm.Get("key"), r.PostForm["holder"]
+	if status, problem := s.checkKey(key); problem != "" {
+		http.Error(w, problem, status)
+		return
+	}
+	if len(refs) == 0 {
+		http.Error(w, "the request names no holder", http.StatusBadRequest)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), breakTimeout)
 	defer cancel()
-	result := s.releaseAll(ctx, key, ids)
+	result, freed := s.releaseAll(ctx, key, refs)
 	event := "lock broken from the web page"
-	if len(result.Freed) == 0 {
+	if len(freed) == 0 {
 		event = "attempt to break a lock from the web page"
 	}
 	s.Logger.Info(event, "key", key, "from", r.RemoteAddr,
-		"freed", result.Freed, "not held", result.NotHeld, "unknown", result.Unknown)
+		"freed", freed, "not held", len(result.NotHeld), "unknown", len(result.Unknown))
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(encode(result)) // the client may have disconnected
 }
@@ -69,17 +75,38 @@ func (s *Server) checkBreak(r *http.Request) (status int, problem string) {
 	return 0, ""
 }
 
-func (s *Server) releaseAll(ctx context.Context, key string, ids []string) (b breakResult) {
-	for _, id := range ids {
-		name := ref(id)
-		switch err := warlock.Release(ctx, s.Client, key, id); {
+// releaseAll releases the holders of key that refs refer to. It also returns the names of
+// those that it freed, for the log.
+func (s *Server) releaseAll(
+	ctx context.Context, key string, refs []string,
+) (b breakResult, freed []string) {
+	status, err := warlock.Inspect(ctx, s.Client, key)
+	if err != nil {
+		return breakResult{Unknown: refs, Error: errorText(err)}, nil
+	}
+	holders := make(map[string]warlock.Holder, len(status.Holders))
+	for _, h := range status.Holders {
+		holders[s.secret.holderRef(key, h.ID)] = h
+	}
+	for _, ref := range refs {
+		h, listed := holders[ref]
+		err := warlock.ErrNotHeld
+		if listed {
+			err = warlock.Release(ctx, s.Client, key, h.ID)
+		}
+		switch {
 		case err == nil:
-			b.Freed = append(b.Freed, name)
-		case errors.Is(err, warlock.ErrNotHeld):
-			b.NotHeld = append(b.NotHeld, name)
+			row := newHolderRow(h)
+			b.Freed, freed = append(b.Freed, ref), append(freed, cmp.Or(row.ID, row.Owner))
+		case !errors.Is(err, warlock.ErrNotHeld):
+			b.Unknown, b.Error = append(b.Unknown, ref), errorText(err)
+		case !listed && status.MoreHolders > 0:
+			b.Unknown, b.Error = append(b.Unknown, ref), "it has too many holders to check them all"
+		case len(h.ID) >= maxIDLen:
+			b.Unknown, b.Error = append(b.Unknown, ref), "the value is too long: delete it with DEL"
 		default:
-			b.Unknown, b.Error = append(b.Unknown, name), errorText(err)
+			b.NotHeld = append(b.NotHeld, ref)
 		}
 	}
-	return b
+	return b, freed
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -14,10 +15,10 @@ import (
 var breakable = Options{AllowBreak: true}
 
 // breakForm returns the body of a request to break key.
-func breakForm(key string, ids ...string) string {
+func (s *site) breakForm(key string, ids ...string) string {
 	form := "key=" + ref(key)
 	for _, id := range ids {
-		form += "&id=" + ref(id)
+		form += "&holder=" + s.secret.holderRef(key, id)
 	}
 	return form
 }
@@ -48,20 +49,21 @@ func TestBreakNeverFreesANewerHolder(t *testing.T) {
 		const key = "invoice:42"
 		hold(t, on, key, "web-1/1")
 		seen := holderID(t, on, key)
+		refs := []string{s.secret.holderRef(key, seen)}
 		second := queue(t, on, key, "web-2/2", 1)
-		b := s.postBreak(breakForm(key, seen))
-		if !slices.Equal(b.Freed, []string{ref(seen)}) || b.NotHeld != nil {
+		b := s.postBreak(s.breakForm(key, seen))
+		if !slices.Equal(b.Freed, refs) || b.NotHeld != nil {
 			t.Errorf("the holder that was seen: %+v", b)
 		}
 		<-second
-		b = s.postBreak(breakForm(key, seen))
-		if !slices.Equal(b.NotHeld, []string{ref(seen)}) || b.Freed != nil {
+		b = s.postBreak(s.breakForm(key, seen))
+		if !slices.Equal(b.NotHeld, refs) || b.Freed != nil {
 			t.Errorf("a second time: %+v", b)
 		}
 		if id := holderID(t, on, key); id == seen || !strings.Contains(id, "web-2/2") {
 			t.Errorf("%q holds the lock", id)
 		}
-		if log := s.log.String(); !strings.Contains(log, key) ||
+		if log := s.log.String(); !strings.Contains(log, key) || !strings.Contains(log, seen) ||
 			strings.Count(log, "lock broken") != 1 {
 			t.Errorf("the log is %s", log)
 		}
@@ -70,13 +72,34 @@ func TestBreakNeverFreesANewerHolder(t *testing.T) {
 
 func TestBreakOfAnyBytes(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
-		key, id := "k"+everyByte(), "i"+everyByte()
-		on.Do("SET", key, id, "PX", ttl.Milliseconds(), "NX")
-		if b := s.postBreak(breakForm(key, "other", id)); len(b.Freed) != 1 || len(b.NotHeld) != 1 {
-			t.Errorf("%+v", b)
+		key := "k" + everyByte()
+		for _, id := range []string{"", everyByte()} {
+			on.Do("SET", key, id, "PX", ttl.Milliseconds(), "NX")
+			b := s.postBreak(s.breakForm(key, "other", id))
+			if len(b.Freed) != 1 || len(b.NotHeld) != 1 || on.Do("EXISTS", key) != int64(0) {
+				t.Errorf("%q: %+v", id, b)
+			}
 		}
-		if on.Do("EXISTS", key) != int64(0) {
-			t.Error("the lock is still held")
+	})
+}
+
+// A holder that Inspect truncates or omits is not reported as gone.
+func TestBreakBeyondWhatInspectReturns(t *testing.T) {
+	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
+		long := strings.Repeat("x", maxIDLen)
+		on.Do("SET", "long", long+"x")
+		permits(t, on, "many", 1, "web-1/1")
+		first := holderID(t, on, "many")
+		for i := range 1000 {
+			on.Do("ZADD", "warlock:{many}:readers", time.Now().Add(time.Hour).UnixMilli(), i)
+		}
+		for _, c := range []struct{ key, id, want string }{
+			{"long", long, "too long"}, {"many", first, "too many holders"},
+		} {
+			b := s.postBreak(s.breakForm(c.key, c.id))
+			if len(b.Unknown) != 1 || !strings.Contains(b.Error, c.want) {
+				t.Errorf("%s: %+v", c.key, b)
+			}
 		}
 	})
 }
@@ -84,7 +107,7 @@ func TestBreakOfAnyBytes(t *testing.T) {
 func TestBreakIsUnknownWithoutRedis(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
 		on.Kill()
-		if b := s.postBreak(breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
+		if b := s.postBreak(s.breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
 			t.Errorf("%+v", b)
 		}
 		if log := s.log.String(); !strings.Contains(log, "attempt to break a lock") {
@@ -96,7 +119,7 @@ func TestBreakIsUnknownWithoutRedis(t *testing.T) {
 func TestBreakIsProtected(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
 		hold(t, on, "a", "web-1/1")
-		form := breakForm("a", holderID(t, on, "a"))
+		form := s.breakForm("a", holderID(t, on, "a"))
 		forgery := header(csrfHeader, s.secret.csrfToken())
 		inQuery := func(r *http.Request) { r.URL.RawQuery = form }
 		type change = func(*http.Request)
@@ -114,9 +137,9 @@ func TestBreakIsProtected(t *testing.T) {
 				[]change{forgery, header("Sec-Fetch-Site", "cross-site")}, http.StatusForbidden},
 			"not a POST":   {"GET", "", []change{forgery}, http.StatusMethodNotAllowed},
 			"no holder":    {"POST", "key=a", []change{forgery}, http.StatusBadRequest},
-			"no key":       {"POST", "id=a", []change{forgery}, http.StatusBadRequest},
+			"no key":       {"POST", "holder=a", []change{forgery}, http.StatusBadRequest},
 			"key in query": {"POST", "x=y", []change{forgery, inQuery}, http.StatusBadRequest},
-			"too long": {"POST", "id=" + strings.Repeat("x", maxBreakBytes),
+			"too long": {"POST", "holder=" + strings.Repeat("x", maxBreakBytes),
 				[]change{forgery}, http.StatusBadRequest},
 		} {
 			if resp := s.do(c.method, "/break", c.form, c.change...); resp.StatusCode != c.want {
@@ -132,7 +155,7 @@ func TestBreakIsProtected(t *testing.T) {
 func TestBreakMustBeAllowed(t *testing.T) {
 	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
 		hold(t, on, "a", "web-1/1")
-		form := breakForm("a", holderID(t, on, "a"))
+		form := s.breakForm("a", holderID(t, on, "a"))
 		resp := s.do("POST", "/break", form, header(csrfHeader, s.secret.csrfToken()))
 		text := s.text(resp)
 		if resp.StatusCode != http.StatusForbidden || !strings.Contains(text, "--allow-break") {

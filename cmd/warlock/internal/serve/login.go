@@ -15,7 +15,7 @@ import (
 // sessionLifetime is how long a login stays valid.
 const sessionLifetime = 12 * time.Hour
 
-// A secret is a per-process key that signs session cookies and the CSRF token.
+// A secret is a per-process key that signs session cookies, the CSRF token and holders.
 type secret [32]byte
 
 func newSecret() (s secret) {
@@ -46,6 +46,12 @@ func (s secret) validSession(value string, now time.Time) bool {
 // csrfToken returns the token that a break request must carry. Pages receive it
 // in the hello event, which other origins cannot read.
 func (s secret) csrfToken() string { return s.sign("break") }
+
+// holderRef returns the name by which a page refers to a holder of key. The ID, which may be
+// another program's data, can be neither read nor guessed from it.
+func (s secret) holderRef(key, id string) string {
+	return s.sign("holder " + strconv.Quote(key) + id)[:32]
+}
 
 // secureEqual compares a and b in constant time, without leaking their lengths.
 func secureEqual(a, b string) bool {
@@ -109,7 +115,8 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.Body = http.MaxBytesReader(w, r.Body, maxLoginBytes)
-	if token := r.PostFormValue("token"); s.Token == "" || !secureEqual(token, s.Token) {
+	token := strings.TrimSpace(r.PostFormValue("token"))
+	if s.Token == "" || !secureEqual(token, s.Token) {
 		s.Logger.Warn("login failed: wrong token", "from", r.RemoteAddr)
 		serveForm(w, "wrong.html")
 		return

@@ -29,8 +29,14 @@ func TestPages(t *testing.T) {
 	}{
 		{"live updates", testLiveUpdates},
 		{"break", testBreak},
+		{"break after a restart", testBreakAfterRestart},
 		{"appearance", testAppearance},
-		{"search", testSearch},
+		{"the search field", testSearchField},
+		{"search results", testSearchResults},
+		{"a foreign value", testForeignValue},
+		{"similar keys", testSimilarKeys},
+		{"wrong keys", testWrongKeys},
+		{"a warning while scrolled", testWarningStaysInSight},
 		{"a long owner", testLongOwner},
 		{"sort", testSort},
 		{"untrusted text", testUntrustedText},
@@ -101,6 +107,7 @@ func testLiveUpdates(p *tab, on *redistest.Server) {
 	p.shows("#redis", s.Redis)
 	p.shows("#note", "A waiter is usually a process: all goroutines of one Mutex count as one.")
 	p.shows("#holders tbody th", "web-1/1")
+	p.shows("dt, #holders thead th", "Mode|Waiting|Holder|ID|Lease left") // only exact figures
 	p.shows("#queue tbody td:nth-child(2)", "web-2/2|web-3/3")
 	m.Unlock()
 	p.shows("#holders tbody th", "web-2/2")
@@ -149,32 +156,77 @@ func testBreak(p *tab, on *redistest.Server) {
 	p.shows("#free", "This lock is not held.")
 }
 
-func testSearch(p *tab, on *redistest.Server) {
-	s := p.serve(on, Options{})
-	for _, key := range []string{"invoice:1", "invoice:2", "report:1"} {
-		hold(p.T, on, key, "owner-of-"+strings.ToUpper(key[:3])+"/1")
-	}
-	p.open(s.base + "/?q=invoice")
-	p.shows("#count", "2 of 3")
-	p.until("document.querySelectorAll('#locks tbody th').length", "2")
-	p.press("#query", ":2")
-	p.shows("#locks tbody th", "invoice:2")
-	p.until("location.search", "?q=invoice%3A2")
-	p.eval("document.getElementById('query').value = ''")
-	p.press("#query", "of-rep")
-	p.shows("#locks tbody th", "report:1")
-	p.press("#query", "<b>")
-	p.shows("#none", "No lock matches “of-rep<b>”.")
-	p.until("document.getElementById('spoken').textContent", "0 locks found")
+// A new server does not know the holders in an open dialog, and must not report them as gone.
+func testBreakAfterRestart(p *tab, on *redistest.Server) {
+	o := Options{AllowBreak: true, Hosts: []string{"127.0.0.1"}}
+	before, after := p.serve(on, o), p.serve(on, o)
+	p.expected = []string{"status of 403"}
+	var current atomic.Pointer[Server]
+	current.Store(before.Server)
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		current.Load().Handler().ServeHTTP(w, r)
+	}))
+	p.Cleanup(web.Close)
+	p.Cleanup(web.CloseClientConnections)
+	hold(p.T, on, "a", "web-1/1")
+	p.open(web.URL + "/lock?key=a")
+	p.click("#break")
+	current.Store(after.Server)
+	before.close()
+	queue(p.T, on, "a", "web-2/2", 1)
+	p.shows("#waiting", "1")
+	p.click("#ask-break")
+	p.shows("#result", "Could not break the lock: invalid CSRF token, "+
+		"perhaps after a restart: reload the page.")
+}
 
-	queue(p.T, on, "report:1", "worker-5/119", 1)
-	status, err := warlock.Inspect(p.Context(), on.Admin, "report:1")
-	if err != nil {
-		p.Fatal(err)
+func testSimilarKeys(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{AllowBreak: true})
+	long := strings.Repeat("x", 3*maxTextLen) + "1"
+	for key, want := range map[string]string{"a  b": "a  b", "a b ": `"a b "`, long: long} {
+		hold(p.T, on, key, "web-1/1")
+		p.open(s.base + "/lock?key=" + ref(key))
+		p.click("#break")
+		p.shows("#ask-key", want)
+		p.until(all("#ask", "e.scrollWidth <= e.clientWidth"), "true")
 	}
-	for _, waiter := range []string{"Worker-5", status.Waiting[0].ID} {
-		p.open(s.base + "/?q=" + url.QueryEscape(waiter))
-		p.shows("#locks tbody th", "report:1")
+}
+
+func testWrongKeys(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{Pattern: "lock:*"})
+	p.expected = []string{"status of 400", "status of 403"}
+	on.Do("HSET", "lock:hash", "a", "b")
+	for _, c := range []struct{ query, state, start string }{
+		{"", "refused", "Refused: the key is missing."},
+		{"?key=%zz", "refused", "Refused: the address is malformed"},
+		{"?key=other", "refused", "Refused: the key other does not match the pattern lock:*."},
+		{"?key=lock:{}", "failed", "unusable key: the braces"},
+		{"?key=lock:hash", "failed", `Redis: inspect "lock:hash": WRONGTYPE`},
+	} {
+		p.open(s.base + "/lock" + c.query)
+		p.shows("#state, h2", c.state)
+		p.until(fmt.Sprintf("document.getElementById('error').innerText.slice(0, %d)",
+			len(c.start)), c.start)
+	}
+}
+
+func testWarningStaysInSight(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	for i := range 50 {
+		hold(p.T, on, fmt.Sprint("job:", i), "web-1/1")
+	}
+	p.open(s.base)
+	p.shows("#count", "50")
+	p.eval("scrollTo(0, 1000)")
+	on.Kill()
+	p.shows("#state", "stale")
+	const onTop = `(r => e.contains(document.elementFromPoint(r.x + 9, r.y + r.height / 2)))
+		(e.getBoundingClientRect())`
+	for _, width := range []int64{desktop, phone} {
+		p.emulate(width, "light")
+		p.until("innerWidth", fmt.Sprint(width))
+		p.until("scrollY > 500 && "+all("#error, [data-sort=key]", onTop), "true")
+		p.shot(fmt.Sprint("scrolled-", width))
 	}
 }
 
@@ -193,7 +245,7 @@ func testLongOwner(p *tab, on *redistest.Server) {
 		p.until(all("#locks td div", "e.offsetHeight < 30 && e.title === e.textContent"), "true")
 		p.until("document.documentElement.scrollWidth <= innerWidth", "true")
 	}
-	for query, key := range map[string]string{"x/end": "a", "y/last": "b"} {
+	for query, key := range map[string]string{"x/end": "a", "yyy": "b"} {
 		p.open(s.base + "/?q=" + query)
 		p.shows("#locks tbody th", key)
 	}
@@ -275,7 +327,7 @@ func testLogin(p *tab, on *redistest.Server) {
 	p.press("#token", "wrong")
 	p.click("button")
 	p.shows("#wrong", "Incorrect token.")
-	p.press("#token", token)
+	p.press("#token", " "+token+" ")
 	p.click("button")
 	p.shows("#holders tbody th", "web-1/1")
 	p.until("location.search", "?key=a%2Fb")

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"path"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -21,7 +20,7 @@ import (
 type Options struct {
 	Client     redis.UniversalClient
 	Redis      string   // server and database to display, without credentials
-	Pattern    string   // Redis glob pattern for the list, or "" for all locks
+	Pattern    string   // Redis glob pattern for the keys to serve, or "" for all
 	Listen     string   // listen address, including the port
 	Hosts      []string // additional allowed Host headers
 	Token      string   // access token, or "" for no authentication
@@ -33,11 +32,10 @@ type Options struct {
 // Redis only while at least one of them is open.
 type Server struct {
 	Options
-	secret   secret
-	hub      *hub
-	stop     context.CancelFunc // ends the event streams
-	board    *board.Board
-	snapshot atomic.Pointer[board.Snapshot] // latest snapshot, or nil
+	secret secret
+	hub    *hub
+	stop   context.CancelFunc // ends the event streams
+	board  *board.Board
 }
 
 // New returns a Server. It does not listen yet.
@@ -85,15 +83,18 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 // Handler returns the handler for all routes.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	for _, page := range []struct{ path, file string }{
-		{"/{$}", "list.html"}, {"/lock", "lock.html"},
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
+		serveFile(w, http.StatusOK, "list.html")
+	})
+	mux.HandleFunc("GET /lock", func(w http.ResponseWriter, r *http.Request) {
+		status, _ := s.checkKey(r.URL.Query().Get("key")) // the page gets the reason from /events
+		serveFile(w, status, "lock.html")
+	})
+	mux.HandleFunc("POST /{$}", s.login)
+	mux.HandleFunc("POST /lock", s.login)
+	for _, name := range []string{
+		styleFile, iconFile, "list.js", "lock.js", "live.js", "rows.js", "search.js",
 	} {
-		mux.HandleFunc("GET "+page.path, func(w http.ResponseWriter, _ *http.Request) {
-			serveFile(w, http.StatusOK, page.file)
-		})
-		mux.HandleFunc("POST "+page.path, s.login)
-	}
-	for _, name := range []string{styleFile, iconFile, "list.js", "lock.js", "live.js", "rows.js"} {
 		mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) {
 			serveFile(w, http.StatusOK, name)
 		})
@@ -120,6 +121,19 @@ func (s *Server) guarded(next http.Handler) http.Handler {
 }
 
 func (s *Server) hostAllowed(host string) bool { return hostAllowed(host, s.Listen, s.Hosts) }
+
+// checkKey returns the HTTP status for a request about key, and a message if the request must
+// be rejected. Every route that takes a key calls it before it asks Redis.
+func (s *Server) checkKey(key string) (status int, problem string) {
+	switch {
+	case key == "":
+		return http.StatusBadRequest, "the key is missing"
+	case !board.Match(s.Pattern, key):
+		return http.StatusForbidden,
+			fmt.Sprintf("the key %s does not match the pattern %s", text(key), text(s.Pattern))
+	}
+	return http.StatusOK, ""
+}
 
 // The assets that the login form needs.
 const (

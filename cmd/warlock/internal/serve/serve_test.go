@@ -58,7 +58,7 @@ func TestEachRequestNeedsTheToken(t *testing.T) {
 		requests := []struct{ method, target string }{
 			{"GET", "/"}, {"GET", "/lock?key=a"}, {"GET", "/nothing"}, {"GET", "/list.js"},
 			{"GET", "/lock.js"}, {"GET", "/live.js"}, {"GET", "/rows.js"}, {"GET", "/events"},
-			{"GET", "/events?key=a"}, {"POST", "/break"},
+			{"GET", "/search.js"}, {"GET", "/events?key=a"}, {"POST", "/break"},
 		}
 		for _, r := range requests {
 			for _, auth := range []string{"", "Bearer", "Bearer wrong", "Basic " + token, token} {

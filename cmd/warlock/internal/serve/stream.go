@@ -3,7 +3,6 @@ package serve
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"net/url"
 	"time"
@@ -23,45 +22,27 @@ type hello struct {
 	Pattern string `json:"pattern,omitempty"` // key pattern of the list
 }
 
-// A topic is what a stream reports on: the list, or the lock key.
-type topic struct {
-	list bool
-	key  string
-}
-
-// parseTopic parses a query string. The key may contain arbitrary bytes.
-func parseTopic(query string) (topic, error) {
-	values, err := url.ParseQuery(query)
-	if err != nil {
-		return topic{}, fmt.Errorf("cannot parse the query: %w", err)
-	}
-	return topic{list: !values.Has("key"), key: values.Get("key")}, nil
-}
-
-// name identifies s in the hub.
-func (s topic) name() string {
-	if s.list {
-		return "list"
-	}
-	return "lock " + s.key
-}
-
-// stream sends events for the requested topic until the client disconnects.
+// stream sends events about the list, or about the lock in the query, until the client
+// disconnects.
 func (s *Server) stream(w http.ResponseWriter, r *http.Request) {
 	if !sameOrigin(r.Header, s.hostAllowed) {
 		http.Error(w, "cross-site request rejected", http.StatusForbidden)
 		return
 	}
-	what, err := parseTopic(r.URL.RawQuery)
+	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
+		http.Error(w, "the address is malformed: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	run := s.watchList
-	if !what.list {
-		run = func(ctx context.Context, show func([]byte)) { s.watchLock(ctx, what.key, show) }
+	key, run := query.Get("key"), s.watchList
+	if query.Has("key") {
+		if status, problem := s.checkKey(key); problem != "" {
+			http.Error(w, problem, status)
+			return
+		}
+		run = func(ctx context.Context, show func([]byte)) { s.watchLock(ctx, key, show) }
 	}
-	sub, err := s.hub.subscribe(what.name(), run)
+	sub, err := s.hub.subscribe(key, run) // the list has the empty name
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

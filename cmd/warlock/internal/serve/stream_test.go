@@ -1,9 +1,9 @@
 package serve
 
 import (
-	"fmt"
 	"io"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -34,14 +34,15 @@ func TestStreamOfTheList(t *testing.T) {
 		want := lockRow{
 			Ref: "invoice%3A42", Key: "invoice:42", Mode: "write", Holder: "web-3/4711", Holders: 1,
 			Held: "1.0 s", HeldFor: 1000, Lease: "9 min 58 s", Waiting: 1, Longest: "2.0 s",
-			Names: row.Names, First: "web-3/4711",
+			Names: []string{"web-3/4711", "web-4/1"}, IDs: row.IDs,
 		}
-		if row != want {
+		if !reflect.DeepEqual(row, want) {
 			t.Errorf("the row is %+v, want %+v", row, want)
 		}
-		// The lock's page reuses the list's first-seen time.
-		if v := news[lockView](s.watch("?key=invoice:42"), 0); v.Holders[0].Held != "1.0 s" {
-			t.Errorf("the page of the lock has %+v", v)
+		list.close()
+		time.Sleep(time.Minute)
+		if row := news[listView](s.watch(""), 0).Locks[0]; row.Held != "1 min 1 s" {
+			t.Errorf("after a reload, the lock is held for %s", row.Held)
 		}
 	})
 }
@@ -55,7 +56,7 @@ func TestStreamOfALock(t *testing.T) {
 			v := news[lockView](lock, after)
 			got := v.Error + v.Mode
 			for _, h := range v.Holders {
-				got += fmt.Sprintf(", %s holds for %s", h.Owner, h.Held)
+				got += ", " + h.Owner + " holds"
 			}
 			for _, w := range v.Waiting {
 				got += ", " + w.Owner + " waits"
@@ -67,28 +68,13 @@ func TestStreamOfALock(t *testing.T) {
 		const pause = 250 * time.Millisecond
 		want(0, "free")
 		m := hold(t, on, key, "a")
-		want(pause, "write, a holds for 0.0 s")
+		want(pause, "write, a holds")
 		queue(t, on, key, "b", 1)
 		queue(t, on, key, "c", 2)
-		want(pause, "write, a holds for 0.3 s, b waits, c waits")
+		want(pause, "write, a holds, b waits, c waits")
 		m.Unlock()
-		want(pause, "write, b holds for 0.0 s, c waits")
+		want(pause, "write, b holds, c waits")
 	})
-}
-
-// A data key's value is sent only if the page needs it to break the lock.
-func TestStreamOfData(t *testing.T) {
-	for mayBreak, ref := range map[bool]string{false: "", true: "confidential"} {
-		inSite(t, Options{AllowBreak: mayBreak}, func(t *testing.T, on *redistest.Server, s *site) {
-			on.Do("SET", "k", "confidential")
-			stream := s.events("?key=k")
-			stream.hello()
-			want := holderRow{Ref: ref, Owner: "(probably data)", Lease: "no expiry", State: "data"}
-			if got := news[lockView](stream, 0).Holders[0]; got != want {
-				t.Errorf("the holder is %+v, want %+v", got, want)
-			}
-		})
-	}
 }
 
 func TestStreamsReportAnOutage(t *testing.T) {

@@ -2,10 +2,9 @@ package serve
 
 import (
 	"cmp"
-	"fmt"
+	"errors"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,9 +17,8 @@ import (
 
 const (
 	maxTextLen  = 200     // characters shown of a key
-	maxNameLen  = 1024    // characters shown of an owner or ID; only a foreign ID is longer
 	maxErrorLen = 600     // characters shown of an error
-	maxRefBytes = 4 << 10 // bytes in a key or ID that a page can send back
+	maxRefBytes = 4 << 10 // bytes in a key that the list links to
 	maxLocks    = 5000    // locks in the list
 	maxRows     = 200     // holders, and waiters, listed on a lock's page
 	maxNames    = 10_000  // searchable holders and waiters, busiest locks first
@@ -35,34 +33,35 @@ type listView struct {
 	Old   bool      `json:"old,omitempty"`   // the poll failed, so Locks are stale
 
 	Searched int `json:"searched,omitempty"` // keys scanned, until the first scan completes
-	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters missing from Names
+	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters missing from Names and IDs
 }
 
 type lockRow struct {
 	Ref     string `json:"ref"` // URL-encoded key, or "" if it is too long
 	Key     string `json:"key"`
 	Mode    string `json:"mode"`
-	Holder  string `json:"holder"`  // empty if the lock is free
+	Holder  string `json:"holder"`  // the first holder, or "" if the lock is free
 	Holders int    `json:"holders"` // number of holders
 	Limit   int    `json:"limit"`   // semaphore limit, or 0 if none or unknown
-	Held    string `json:"held"`
+	Held    string `json:"held"`    // a lower bound, or "" if there is none
 	Lease   string `json:"lease"`
 	Waiting int    `json:"waiting"`
 	Longest string `json:"longest"`         // longest wait, or "" if no waiter is listed
 	HeldFor int64  `json:"heldFor"`         // Held in ms, for sorting
-	Names   string `json:"names,omitempty"` // holders and waiters, for searching
+	State   string `json:"state,omitempty"` // the first holder's holderRow.State
 
-	First string `json:"first,omitempty"` // Holder without "and N more"
-	State string `json:"state,omitempty"` // the first holder's holderRow.State
+	// The holders and waiters, for searching.
+	Names []string `json:"names,omitempty"`
+	IDs   []string `json:"ids,omitempty"`
 }
 
 // A lockView is the data for a lock's page.
 type lockView struct {
 	At          int64       `json:"at"` // when the lock was read, in Unix ms, or 0 if never
 	Key         string      `json:"key"`
+	WholeKey    string      `json:"wholeKey"` // never truncated
 	Mode        string      `json:"mode"`
 	Limit       int         `json:"limit"` // see lockRow.Limit
-	Fence       string      `json:"fence"` // empty if unknown
 	Holders     []holderRow `json:"holders"`
 	MoreHolders int         `json:"moreHolders"` // number of holders omitted
 	Waiting     []waiterRow `json:"waiting"`
@@ -72,16 +71,12 @@ type lockView struct {
 }
 
 type holderRow struct {
-	Ref   string `json:"ref"` // URL-encoded ID for /break, or "" if too long or withheld
-	ID    string `json:"id"`
+	Ref   string `json:"ref"` // for /break; see secret.holderRef
+	ID    string `json:"id"`  // empty if it is another program's value
 	Owner string `json:"owner"`
-	Held  string `json:"held"`
 	Lease string `json:"lease"`
-	State string `json:"state,omitempty"` // from stateNames; if set, Held is empty
+	State string `json:"state,omitempty"` // "finished", "foreign" or "data"; "" if running
 }
-
-// stateNames names the states of holders that are not running.
-var stateNames = map[holder.State]string{holder.Finished: "finished", holder.Data: "data"}
 
 type waiterRow struct {
 	ID    string `json:"id"`
@@ -102,35 +97,28 @@ func newListView(s board.Snapshot) listView {
 	left := maxNames
 	for i, l := range s.Locks {
 		view.Locks[i] = newLockRow(l, s.Found)
-		view.Locks[i].Names = names(l.Status, &left)
+		view.Locks[i].addNames(l.Status, &left)
 		view.Unnamed += l.MoreHolders + l.MoreWaiting
 	}
 	view.Unnamed += max(-left, 0)
 	return view
 }
 
-// names returns the IDs and owners of s's holders and waiters. It decrements *left
+// addNames adds the names and IDs of s's holders and waiters. It decrements *left
 // for each, and omits them once that budget is spent.
-func names(s warlock.Status, left *int) string {
-	var b strings.Builder
-	add := func(id, owner string) {
-		if *left--; *left < 0 {
-			return
-		}
-		b.WriteString(nameText(id) + " ")
-		if !strings.Contains(id, owner) { // an ID embeds its owner, but not always verbatim
-			b.WriteString(nameText(owner) + " ")
+func (row *lockRow) addNames(s warlock.Status, left *int) {
+	add := func(id, name string) {
+		if *left--; *left >= 0 && id != "" {
+			row.Names, row.IDs = append(row.Names, name), append(row.IDs, id)
 		}
 	}
 	for _, h := range s.Holders {
-		if holder.StateOf(h) != holder.Data {
-			add(h.ID, h.Owner)
-		}
+		shown := newHolderRow(h)
+		add(shown.ID, shown.Owner)
 	}
 	for _, w := range s.Waiting {
-		add(w.ID, w.Owner)
+		add(identify(w.ID, w.Owner))
 	}
-	return b.String()
 }
 
 func newLockRow(l board.Lock, now time.Time) lockRow {
@@ -139,14 +127,11 @@ func newLockRow(l board.Lock, now time.Time) lockRow {
 		Holders: len(l.Holders) + l.MoreHolders, Waiting: l.Waiters(),
 	}
 	if len(l.Holders) > 0 {
-		first := newHolderRow(l.Holders[0], now.Sub(l.Since))
-		row.Holder, row.First, row.State = first.Owner, first.Owner, first.State
-		if more := row.Holders - 1; more > 0 {
-			row.Holder += fmt.Sprintf(" and %d more", more)
-		}
-		row.Held, row.Lease = first.Held, first.Lease
-		if row.Held != "" {
-			row.HeldFor = now.Sub(l.Since).Milliseconds()
+		first := newHolderRow(l.Holders[0])
+		row.Holder, row.Lease, row.State = first.Owner, first.Lease, first.State
+		// Another program may set the same value each time, so seeing it twice proves nothing.
+		if first.State == "" {
+			row.Held, row.HeldFor = span.Text(now.Sub(l.Since)), now.Sub(l.Since).Milliseconds()
 		}
 	}
 	if len(l.Waiting) > 0 {
@@ -155,47 +140,56 @@ func newLockRow(l board.Lock, now time.Time) lockRow {
 	return row
 }
 
-// newHolderRow returns the row for a holder first seen the given time ago.
-func newHolderRow(h warlock.Holder, seen time.Duration) holderRow {
-	state := holder.StateOf(h)
-	row := holderRow{
-		Ref: ref(h.ID), ID: nameText(h.ID), Owner: holder.Label(h, owner(h.ID, h.Owner)),
-		Lease: lease(h.Remaining), State: stateNames[state],
+// identify returns the ID and the name to show for a holder or waiter. All IDs and owners pass
+// through it, so that another program's value reaches neither a page nor the log.
+func identify(id, owner string) (shownID, name string) {
+	switch {
+	case !holder.IsOwn(id):
+		return "", "(another program)"
+	case owner == "":
+		return id, "ID " + id
 	}
-	switch state {
-	case holder.Running:
-		row.Held = span.Text(seen)
-	case holder.Finished:
-		row.Lease = "ends in " + row.Lease
-	case holder.Data:
-		row.ID = ""
+	return id, wholeText(owner)
+}
+
+// newHolderRow returns the row for h, without a Ref.
+func newHolderRow(h warlock.Holder) holderRow {
+	id, name := identify(h.ID, h.Owner)
+	row := holderRow{ID: id, Owner: name, Lease: lease(h.Remaining)}
+	switch state := holder.StateOf(h); {
+	case state == holder.Data:
+		row.State, row.ID, row.Owner = "data", "", holder.Label(h, name)
+	case id == "":
+		row.State = "foreign"
+	case state == holder.Finished:
+		row.State, row.Owner, row.Lease = "finished", holder.Label(h, name), "ends in "+row.Lease
 	}
 	return row
 }
 
-// newLockView converts a status. It sorts holders by the first-seen times in since,
-// because Redis orders them by expiry, which changes at each renewal.
-func newLockView(s warlock.Status, since map[string]time.Time, now time.Time) lockView {
-	view := lockView{At: now.UnixMilli(), Key: text(s.Key), Mode: s.Mode.String(), Limit: s.Limit}
-	if s.Fence != 0 {
-		view.Fence = strconv.FormatInt(s.Fence, 10)
+// newLockView converts a status. It sorts the holders, because Redis orders them by expiry,
+// which changes at each renewal.
+func newLockView(s warlock.Status, secret secret, now time.Time) lockView {
+	view := lockView{
+		At: now.UnixMilli(), Key: text(s.Key), WholeKey: wholeText(s.Key),
+		Mode: s.Mode.String(), Limit: s.Limit,
 	}
 	inOrder := slices.SortedFunc(slices.Values(s.Holders), func(a, b warlock.Holder) int {
-		return cmp.Or(holder.Compare(a, b), since[a.ID].Compare(since[b.ID]),
-			cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(holder.Compare(a, b), cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.ID, b.ID))
 	})
 	holders, more := firstRows(inOrder)
 	view.MoreHolders = s.MoreHolders + more
 	for _, h := range holders {
-		view.Holders = append(view.Holders, newHolderRow(h, now.Sub(since[h.ID])))
+		row := newHolderRow(h)
+		row.Ref = secret.holderRef(s.Key, h.ID)
+		view.Holders = append(view.Holders, row)
 	}
 	waiting, more := firstRows(s.Waiting)
 	view.MoreWaiting = s.MoreWaiting + more
 	for _, w := range waiting {
-		view.Waiting = append(view.Waiting, waiterRow{
-			ID: nameText(w.ID), Owner: owner(w.ID, w.Owner), Mode: w.Mode.String(),
-			For: span.Text(w.For),
-		})
+		id, name := identify(w.ID, w.Owner)
+		view.Waiting = append(view.Waiting,
+			waiterRow{ID: id, Owner: name, Mode: w.Mode.String(), For: span.Text(w.For)})
 	}
 	return view
 }
@@ -218,22 +212,21 @@ func ref(s string) string {
 // characters or ones that change the text direction.
 func text(s string) string { return safe.Name(s, maxTextLen, "") }
 
-// nameText is like text for an owner or ID.
-func nameText(s string) string { return safe.Name(s, maxNameLen, "") }
+// wholeText is like text, but does not truncate s.
+func wholeText(s string) string { return safe.Name(s, len(s), "") }
 
-// owner returns the display name of a holder or waiter: its owner, or else its ID.
-func owner(id, owner string) string {
-	if owner == "" {
-		return "ID " + nameText(id)
-	}
-	return nameText(owner)
-}
-
+// errorText formats an error of a request to Redis, which may be nil.
 func errorText(err error) string {
-	if err == nil {
+	const garbled = "unexpected reply" // the library goes on to quote it, values included
+	switch {
+	case err == nil:
 		return ""
+	case errors.Is(err, warlock.ErrBadKey):
+		return safe.Error(err, maxErrorLen)
+	case strings.Contains(err.Error(), garbled):
+		return "Redis: " + garbled
 	}
-	return safe.Error(err, maxErrorLen)
+	return "Redis: " + safe.Error(err, maxErrorLen)
 }
 
 // lease formats the time left on a lease.

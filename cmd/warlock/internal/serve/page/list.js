@@ -1,6 +1,7 @@
 // The list page.
 
 import { Rows, announcer, byId, modeText, setText, showText, watch } from "./rows.js";
+import { searchFor } from "./search.js";
 
 const rows = new Rows(byId("locks"));
 const query = byId("query");
@@ -53,6 +54,7 @@ addEventListener("pagehide", () => history.replaceState({ rowLimit, top: scrollY
 
 watch("events", {
 	hello({ redis, pattern }) {
+		showText(byId("pattern"), pattern ? `Keys matching ${pattern}` : "");
 		const which = pattern ? ` matching “${pattern}”` : "";
 		setText(byId("no-locks"), `No lock${which} has holders or waiters in ${redis}.`);
 	},
@@ -123,28 +125,25 @@ function sorted(locks) {
 
 // show renders the locks that match the search and returns their number.
 function show() {
-	const words = query.value.toLowerCase().split(/\s+/).filter(Boolean);
-	const found = sorted(list.locks.filter(({ key, holder, names }) => {
-		const text = `${key} ${holder} ${names ?? ""}`.toLowerCase();
-		return words.every((word) => text.includes(word));
-	}));
+	const sought = query.value.trim();
+	const found = sorted(sought ? list.locks.filter(searchFor(sought)) : list.locks);
 	const focused = rows.focused();
 	rowLimit = Math.max(rowLimit, found.findIndex((lock) => lock.ref === focused) + 1);
 	rows.show(found.slice(0, rowLimit).map(row));
 	const all = list.locks.length + list.more;
 	const known = all > 0 || !list.error; // after an error, an empty list proves nothing
-	const count = words.length > 0 ? `${found.length} of ${all}` : `${all}`;
+	const count = sought ? `${found.length} of ${all}` : `${all}`;
 	setText(byId("count"), known ? count : "");
 	document.title = `${known ? locks(all) : "Locks"} – warlock`;
 	byId("note").hidden = !found.some((lock) => lock.waiting > 0);
 	showText(byId("more"), more(found.length - rowLimit, list.more));
-	showText(byId("unnamed"), words.length > 0 && list.unnamed > 0
+	showText(byId("unnamed"), sought && list.unnamed > 0
 		? `${list.unnamed} holders and waiters were not searched.` : "");
 	showText(byId("searching"), list.searched
 		? `Scanning for locks: ${list.searched.toLocaleString("en")} keys so far.` : "");
 	byId("empty").hidden = all > 0 || Boolean(list.error || list.searched);
 	const none = all > 0 && found.length === 0;
-	showText(byId("none"), none ? `No lock matches “${query.value.trim()}”.` : "");
+	showText(byId("none"), none ? `No lock matches “${sought}”.` : "");
 	return found.length;
 }
 
@@ -154,7 +153,7 @@ function row(lock, i) {
 		link: lock.ref && `lock?key=${lock.ref}${location.search.replace("?", "&")}`,
 		class: `${lock.mode} ${lock.state ?? ""} ${lock.waiting > 0 ? "busy" : ""}`,
 		cells: [
-			lock.key, modeText(lock, lock.holders), lock.first ?? "", lock.held, lock.lease,
+			lock.key, modeText(lock, lock.holders), lock.holder, lock.held, lock.lease,
 			lock.waiting > 0 ? `${lock.waiting}` : "", lock.longest,
 		],
 		suffixes: { 2: lock.holders > 1 ? ` and ${lock.holders - 1} more` : "" },

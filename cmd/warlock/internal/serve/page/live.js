@@ -7,7 +7,7 @@ const maxBackoff = 15_000;
 // Live reads the stream at url while the page is visible and not paused.
 //
 // It calls on.hello(data) on each connect, on.news(data) for each message, and
-// on.state(name, problem) when the state becomes "live", "paused" or "lost".
+// on.state(name, problem) when the state becomes "live", "paused", "refused" or "lost".
 export class Live {
 	#url;
 	#on;
@@ -47,9 +47,9 @@ export class Live {
 	async #read() {
 		const stream = new AbortController();
 		this.#stream = stream;
-		let problem = "";
+		let rejection = null;
 		try {
-			problem = await this.#events(stream);
+			rejection = await this.#events(stream);
 		} catch {
 			// The server cannot be reached, or the stream broke.
 		}
@@ -57,31 +57,32 @@ export class Live {
 			return; // it was closed on purpose
 		}
 		this.#stream = null;
-		this.#on.state("lost", problem);
+		const refused = [400, 403].includes(rejection?.status); // as for a wrong key
+		this.#on.state(refused ? "refused" : "lost", rejection?.problem ?? "");
 		const delay = this.#backoff * (0.75 + Math.random() / 2);
 		this.#backoff = Math.min(2 * this.#backoff, maxBackoff);
 		this.#retryTimer = setTimeout(() => this.#update(), delay);
 	}
 
-	// events dispatches the events of one connection. It returns the server's error
-	// message if the request is rejected, and "" when the stream ends.
+	// events dispatches the events of one connection. It returns the status and the
+	// server's message if the request is rejected, and null when the stream ends.
 	async #events(stream) {
 		const timer = new Watchdog(idleTimeout, () => stream.abort());
 		try {
 			const response = await fetch(this.#url, { signal: stream.signal, cache: "no-store" });
 			if (response.status === 401) {
 				location.reload(); // show the login form
-				return "";
+				return null;
 			}
 			if (!response.ok) {
-				return (await response.text()).trim();
+				return { status: response.status, problem: (await response.text()).trim() };
 			}
 			let text = "";
 			const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
 			for (;;) {
 				const { value, done } = await reader.read();
 				if (done) {
-					return "";
+					return null;
 				}
 				timer.restart();
 				const events = (text + value).split("\n\n");

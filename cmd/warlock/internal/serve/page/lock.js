@@ -35,25 +35,25 @@ function show() {
 	if (lock.at === 0) {
 		return; // no poll has succeeded yet
 	}
+	byId("details").hidden = false;
 	const held = lock.holders ?? [];
 	const waiting = lock.waiting ?? [];
 	const count = waiting.length + lock.moreWaiting;
 	setText(byId("mode"), modeText(lock, held.length + lock.moreHolders, " of "));
 	setText(byId("waiting"), `${count}`);
-	setText(byId("fence"), lock.fence || "unknown");
 	holders.show(held.map((h) =>
-		({ name: h.ref || h.id, class: h.state, cells: [h.owner, h.id, h.held, h.lease] })));
-	for (const state of ["finished", "data"]) {
+		({ name: h.ref, class: h.state, cells: [h.owner, h.id, h.lease] })));
+	for (const state of ["finished", "foreign", "data"]) {
 		byId(state).hidden = !held.some((h) => h.state === state);
 	}
 	queue.show(waiting.map((w, i) =>
-		({ name: w.id, cells: [`${i + 1}`, w.owner, w.mode, w.for] })));
+		({ name: w.id || i, cells: [`${i + 1}`, w.owner, w.mode, w.for] })));
 	showText(byId("more-holders"), lock.moreHolders > 0 ? `and ${lock.moreHolders} more` : "");
 	showText(byId("more-waiting"), lock.moreWaiting > 0 ? `and ${lock.moreWaiting} more` : "");
 	byId("free").hidden = held.length > 0;
 	byId("nobody").hidden = count > 0;
 	byId("note").hidden = count === 0;
-	byId("break").hidden = !mayBreak || held.every((h) => h.ref === "");
+	byId("break").hidden = !mayBreak || held.length === 0;
 	announceHolder(held, count);
 }
 
@@ -67,8 +67,11 @@ function announceHolder(held, count) {
 }
 
 byId("break").addEventListener("click", () => {
-	const seen = lock.holders.filter((h) => h.ref !== "");
-	setText(byId("ask-key"), lock.key);
+	const seen = lock.holders;
+	const token = csrfToken; // a restart invalidates it along with the references in seen
+	setText(byId("ask-key"), lock.wholeKey);
+	showText(byId("ask-more"),
+		lock.moreHolders > 0 ? `The other ${lock.moreHolders} will keep it.` : "");
 	byId("ask-holders").replaceChildren(...names(seen).map((name) => {
 		const item = document.createElement("li");
 		item.textContent = name;
@@ -78,13 +81,13 @@ byId("break").addEventListener("click", () => {
 		warning.hidden = !seen.some((h) => (h.state ?? "running") === warning.dataset.state);
 	}
 	// Avoid the dialog's close event: it fires late and may be from an earlier use.
-	byId("ask-break").onclick = () => breakLock(seen);
+	byId("ask-break").onclick = () => breakLock(seen, token);
 	byId("ask").showModal();
 });
 
 // breakLock releases the holders listed in the dialog. A holder that acquired the
 // lock in the meantime keeps it.
-async function breakLock(seen) {
+async function breakLock(seen, token) {
 	const result = byId("result");
 	setText(result, "Breaking…");
 	try {
@@ -92,9 +95,9 @@ async function breakLock(seen) {
 			method: "POST",
 			headers: {
 				"Content-Type": "application/x-www-form-urlencoded",
-				"X-Warlock-Forgery": csrfToken,
+				"X-Warlock-Forgery": token,
 			},
-			body: [`key=${key}`, ...seen.map((h) => `id=${h.ref}`)].join("&"),
+			body: [`key=${key}`, ...seen.map((h) => `holder=${h.ref}`)].join("&"),
 		});
 		if (response.status >= 500) { // from a proxy, which may have passed the request on
 			setText(result, `The request failed with status ${response.status}. ` +

@@ -192,8 +192,10 @@ export const announcer = new Announcer();
 export function watch(url, { hello, news }) {
 	const banner = new ErrorBanner();
 	let connection = "connecting";
+	let hasValues = false; // without values, nothing can be stale
 	const show = () => {
-		const state = connection === "live" && banner.kind === "redis" ? "stale" : connection;
+		const failed = hasValues ? "stale" : "failed";
+		const state = connection === "live" && banner.kind === "redis" ? failed : connection;
 		setText(byId("state"), state === "lost" ? "connection lost" : state);
 		byId("state").className = state;
 	};
@@ -203,13 +205,14 @@ export function watch(url, { hello, news }) {
 			hello(data);
 		},
 		news(data) {
-			banner.set("redis", data.error && `Redis: ${data.error}. ${age(data)}`);
+			hasValues = data.at > 0;
+			banner.set("redis", data.error && `${data.error}. ${age(data)}`);
 			show();
 			news(data);
 		},
 		state(name, problem) {
-			const text = ["Connection lost, reconnecting", problem].filter(Boolean).join(": ");
-			banner.set("connection", name === "lost" && `${text}.`);
+			const what = { lost: "Connection lost, reconnecting", refused: "Refused" }[name];
+			banner.set("connection", what && `${[what, problem].filter(Boolean).join(": ")}.`);
 			connection = name;
 			show();
 		},
@@ -238,6 +241,7 @@ class ErrorBanner {
 		this.#texts[kind] = text || "";
 		const now = Object.keys(this.#texts).find((k) => this.#texts[k] !== "") ?? "";
 		showText(byId("error"), this.#texts[now] ?? "");
+		document.documentElement.style.setProperty("--banner", `${byId("error").offsetHeight}px`);
 		document.body.classList.toggle("stale", now !== "");
 		if (now !== this.kind) {
 			announcer.say(this.#texts[now] ?? "The page is live again.");
