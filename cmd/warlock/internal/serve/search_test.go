@@ -29,8 +29,8 @@ func testSearchField(p *tab, on *redistest.Server) {
 	p.until("document.getElementById('spoken').textContent", "0 locks found")
 }
 
-func testSearchResults(p *tab, on *redistest.Server) {
-	s := p.serve(on, Options{})
+// takeLocksToSearch takes 267 locks.
+func takeLocksToSearch(p *tab, on *redistest.Server) {
 	client := on.Client()
 	for i := range 260 { // every ID has 42 at its start and in its middle
 		key := fmt.Sprint("job:", i)
@@ -46,8 +46,11 @@ func testSearchResults(p *tab, on *redistest.Server) {
 	}
 	permits(p.T, on, "imports", 5, "import/1")
 	queue(p.T, on, "job:7", "Worker-5/142", 1)
-	p.open(s.base + "/?sort=key")
-	p.shows("#count", "267")
+}
+
+func testSearchResults(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	takeLocksToSearch(p, on)
 	for _, c := range []struct{ query, want string }{
 		{"job 42", "job:42|job:142|job:242"},
 		{"old API", "old:lock:1"},
