@@ -131,7 +131,7 @@ var scenarios = map[string]func(sh shell){
 		sh.shows("Stopped")
 		sh.foreground()
 		sh.types(controlC)
-		sh.wantStatus(0)
+		sh.wantStatus(130)
 		wantLock(sh.t, sh.s, "k", 0, 0)
 	},
 	"a leftover reads": func(sh shell) {

@@ -39,7 +39,8 @@ func (r *runner) runProgram(
 	if err != nil {
 		return outcome, startError(args[0], path, err)
 	}
-	if outcome.Status == exitNotFound && hasCRLF(path) { // env(1) looked for "bash\r"
+	// With "#!/usr/bin/env bash" or "#!/bin/bash -e", it is the interpreter that fails.
+	if outcome.Status > 0 && outcome.Status < exitSignal && hasCRLF(path) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warlock: %s: %s\n", args[0], crlfCure)
 	}
 	return outcome, nil

@@ -48,6 +48,7 @@ func TestKindsOfProgram(t *testing.T) {
 		"missing interpreter": {"#!/no/such/shell\n", 127, 0, "its interpreter is missing"},
 		"CRLF":                {"#!/bin/sh\r\ntrue\r\n", 127, 0, "dos2unix"},
 		"CRLF with env":       {"#!/usr/bin/env sh\r\ntrue\r\n", 127, 1, "dos2unix"},
+		"CRLF with a flag":    {"#!/bin/false -e\r\n", 1, 1, "dos2unix"},
 		"foreign binary":      {"\x7fELF\nexit 3\n", 126, 0, "exec format error"},
 		"data":                {"\x00\nexit 3\n", 126, 0, "exec format error"},
 	} {

@@ -85,14 +85,14 @@ var flockFlags = map[string]string{
 func explainFlockFlag(_ *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		if cure, ok := flockFlags[unknown.GetSpecifiedName()]; ok {
-			return fmt.Errorf("%w: use %s", err, cure)
+			return fmt.Errorf("%w: use %s, or put -- before the command", err, cure)
 		}
 	}
 	return err
 }
 
 const runLong = `Acquire each KEY, run COMMAND, and release the locks when it and the processes
-that it started have exited. To leave a daemon running, start it with setsid -f.
+that it started have exited. To leave a daemon running, start it with setsid(1).
 Keys are acquired in sorted order, so runs cannot deadlock unless they are
 nested. The exit status is the command's, or 128 + n if signal n killed it. A
 script without a #! line is run by /bin/sh.

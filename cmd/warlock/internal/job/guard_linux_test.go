@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"runtime"
 	"strings"
 	"syscall"
@@ -27,6 +28,7 @@ func TestMain(m *testing.M) {
 		Guard()
 		syscall.Exit(0) // os.Exit would let the race detector sleep for a second
 	}
+	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP) // children would inherit nohup's SIG_IGN
 	os.Exit(m.Run())
 }
 
@@ -88,7 +90,7 @@ func TestGuardSpares(t *testing.T) {
 	later := fmt.Sprintf("deadline %d\n", monotonic()+int64(time.Hour))
 	for name, input := range map[string]func(tree string) string{
 		"after its dismissal":          func(tree string) string { return tree + "done\n" },
-		"others if its parent is gone": func(string) string { return message(newTree()) },
+		"others if its parent is gone": func(string) string { return "" },
 
 		// A guard that was stopped finds an expired deadline followed by a later one.
 		// The padding puts the expired one at the end of its buffer, so that the later

@@ -155,8 +155,9 @@ func (j *job) forward(s syscall.Signal) {
 		if j.foreground != 0 && j.terminal.inForeground() {
 			j.terminal.setForeground(j.foreground)
 		}
-	case s == unix.SIGINT && j.exited != nil:
-		s = unix.SIGTERM // a shell starts its background processes with SIGINT ignored
+	case j.exited != nil && requestsTermination(s):
+		j.endLeftovers(s)
+		return
 	}
 	if j.commandOnly && j.exited == nil && IsFatal(s) && s != unix.SIGTSTP {
 		_ = j.kill(j.command, s)

@@ -36,7 +36,8 @@ type script struct {
 	input     *os.File
 	output    *bufio.Reader
 	signals   chan os.Signal
-	leftovers chan string // receives the argument of Command.OnLeftovers
+	reporting chan struct{} // closed when Command.OnLeftovers is called
+	leftovers chan string   // receives the argument of Command.OnLeftovers
 	outcome   chan Outcome
 }
 
@@ -46,12 +47,18 @@ func startScript(t *testing.T, text string, grace time.Duration, l Lease) *scrip
 	_ = output.SetReadDeadline(time.Now().Add(child.Limit))
 	s := &script{
 		t, input, bufio.NewReader(output),
-		make(chan os.Signal, 1), make(chan string, 1), make(chan Outcome, 1),
+		make(chan os.Signal, 1), make(chan struct{}), make(chan string), make(chan Outcome, 1),
 	}
 	c := Command{
 		Path: "/bin/sh", Args: []string{"sh", "-c", text}, Env: os.Environ(), Grace: grace,
-		Files:       [3]*os.File{stdin, stdout, stdout},
-		OnLeftovers: func(names string) { s.leftovers <- names },
+		Files: [3]*os.File{stdin, stdout, stdout},
+		OnLeftovers: func(names string) {
+			close(s.reporting)
+			select {
+			case s.leftovers <- names:
+			case <-t.Context().Done():
+			}
+		},
 	}
 	go func() {
 		defer stdout.Close()
@@ -199,7 +206,7 @@ func TestRunWaitsForLeftovers(t *testing.T) {
 
 // A step in its own group misses the signal that kills its shell, so Run passes it on.
 func TestSignalReachesAnOrphanedGroup(t *testing.T) {
-	const step = `sh -c 'trap "echo signaled; exit" TERM; echo ready; while :; do :; done'`
+	const step = `sh -c 'trap "echo signaled; exit" TERM; echo ready; read line'`
 	s := startScript(t, "timeout 1000 "+step+"; true", 0, newLease().Lease)
 	s.line()
 	s.signals <- unix.SIGTERM
@@ -218,6 +225,14 @@ func TestLeftoverBecomesADaemon(t *testing.T) {
 	}
 	fmt.Fprintln(s.input, "still here")
 	s.line()
+}
+
+// The report of leftovers blocks if nobody reads standard error. The job is still supervised.
+func TestBlockedReport(t *testing.T) {
+	s := startScript(t, "exec 3<&0; cat <&3 &", 0, newLease().Lease)
+	receive(t, s.reporting)
+	s.signals <- unix.SIGTERM
+	s.wantEnd(Outcome{Status: 143, TermRequested: true})
 }
 
 func TestLostLeaseEndsLeftovers(t *testing.T) {

@@ -4,7 +4,9 @@ package job
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,8 +29,12 @@ func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
 	added := j.tree.add(orphans(left))
 	j.guard.watch(j.tree)
 	if j.termSignal != 0 { // their parents have exited, perhaps without passing it on
-		j.signalGroups(added, j.termSignal)
+		j.signalGroups(added, forLeftovers(j.termSignal))
 		j.signalGroups(added, unix.SIGCONT)
+	}
+	if !slices.Contains(j.tree.Groups, j.foreground) { // a leftover had the terminal
+		j.terminal.reclaim(j.foreground)
+		j.foreground = 0
 	}
 	if len(j.tree.Groups) == 0 {
 		return now, false
@@ -36,9 +42,28 @@ func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
 	waited := now.Sub(j.exitedAt)
 	if waited >= leftoverReportDelay && !j.reported && !j.leaseEnded {
 		j.reported = true
-		j.onLeftovers(describe(left, j.tree.Groups[0]))
+		go j.onLeftovers(describe(left, j.tree.Groups[0])) // blocking here would let the guard kill
 	}
 	return now.Add(min(max(waited, minLeftoverPoll), maxLeftoverPoll)), true
+}
+
+// endLeftovers passes on s, a request to exit that arrived after the command had exited.
+func (j *job) endLeftovers(s syscall.Signal) {
+	if *j.exited == 0 { // the job is cut short, so it has not succeeded
+		*j.exited = unix.WaitStatus(s)
+	}
+	j.termSignal, j.stopped = s, false
+	j.signal(forLeftovers(s))
+	j.signal(unix.SIGCONT)
+}
+
+// forLeftovers returns the signal to send to leftovers for s. A shell starts its background
+// processes with SIGINT ignored.
+func forLeftovers(s syscall.Signal) syscall.Signal {
+	if s == unix.SIGINT {
+		return unix.SIGTERM
+	}
+	return s
 }
 
 // describe names the processes for display, or their group if none is visible.

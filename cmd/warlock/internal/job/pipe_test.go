@@ -34,11 +34,11 @@ func (s stall) String() string {
 func TestSlowWriterLosesNoLine(t *testing.T) {
 	r, w := pipe(t)
 	g := &guard{pipe: w}
-	if err := g.send("group %v\n", stall("7")); err != nil {
+	if err := g.send("deadline %v\n", stall("7")); err != nil {
 		t.Error(err)
 	}
 	g.dismiss()
-	if got, _ := io.ReadAll(r); string(got) != "group 7\ndone\n" {
+	if got, _ := io.ReadAll(r); string(got) != "deadline 7\ndone\n" {
 		t.Errorf("the guard reads %q", got)
 	}
 }

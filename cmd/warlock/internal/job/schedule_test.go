@@ -69,10 +69,10 @@ func TestSignalCommandOnly(t *testing.T) {
 	}
 	j.terminate(time.Now()) // the lease is lost
 	j.exited = new(unix.WaitStatus)
-	j.forward(unix.SIGHUP)
+	j.forward(unix.SIGUSR2)
 	want := []string{
 		"SIGTERM command", "SIGUSR1 command", "SIGTSTP group", "SIGCONT group", "SIGWINCH group",
-		"SIGTERM group", "SIGCONT group", "SIGHUP group",
+		"SIGTERM group", "SIGCONT group", "SIGUSR2 group",
 	}
 	if !slices.Equal(sent, want) {
 		t.Errorf("sent %q, want %q", sent, want)

@@ -3,7 +3,7 @@
 // A job is the command and all that it starts, except daemons. (On systems other than Linux, it
 // is the command's process group.) There are three guarantees:
 //
-//  1. Run does not return while a process of the job runs.
+//  1. Run does not return until every process of the job has exited or was sent SIGKILL.
 //  2. The job is gone by the lease deadline. When the lease is lost or about
 //     to expire, the job gets SIGTERM, and SIGKILL before the deadline.
 //  3. The job does not outlive this process. A separate guard process kills it
@@ -28,7 +28,7 @@ type Command struct {
 	SignalCommandOnly bool
 
 	// OnLeftovers is called with the names of the remaining processes if Run is
-	// still waiting for them about a second after the command exited.
+	// still waiting for them about a second after the command exited. It may block.
 	OnLeftovers func(names string)
 }
 

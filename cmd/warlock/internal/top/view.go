@@ -340,9 +340,6 @@ func summary(s warlock.Status, held time.Duration) string {
 	case s.Mode != warlock.ModeFree && held > 0:
 		text += " for at least " + shortDuration(held)
 	}
-	if s.Fence > 0 {
-		text += fmt.Sprintf(", last fencing token %d", s.Fence)
-	}
 	return text + "."
 }
 
