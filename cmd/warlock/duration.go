@@ -2,9 +2,8 @@ package main
 
 import (
 	"errors"
-	"math"
 	"regexp"
-	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -39,76 +38,25 @@ func (d *duration) String() string {
 
 func (d *duration) Type() string { return "duration" }
 
-const numberPattern = `(\d+\.?\d*|\.\d+)`
-
+// The forms that time.ParseDuration lacks.
 var (
-	bareNumber   = regexp.MustCompile(`^` + numberPattern + `$`)
-	durationTerm = regexp.MustCompile(`^` + numberPattern + ` *(\pL+) *`)
-
-	errDuration      = errors.New("use a duration such as 30s, 5m, 1h30m or 2d")
-	errDurationRange = errors.New("out of range: " + errDuration.Error())
+	bareNumber  = regexp.MustCompile(`^-?[\d.]+$`)
+	minuteUnit  = regexp.MustCompile(`min(\d|$)`) // not "5mins", which would become "5ms"
+	leadingDays = regexp.MustCompile(`^\d+(\.\d+)?d`)
 )
 
-// units lists the spellings of each unit. Its length is times of the first, which is Go's.
-var units = []struct {
-	names string
-	times time.Duration
-}{
-	{"ns nsec", 1},
-	{"us µs μs usec", 1},
-	{"ms msec msecs millisecond milliseconds", 1},
-	{"s sec secs second seconds", 1},
-	{"m min mins minute minutes", 1},
-	{"h hr hrs hour hours", 1},
-	{"h d day days", 24},
-}
-
 // parseDuration is like time.ParseDuration, but also accepts a bare number of seconds, as
-// flock(1) does, days, and other spellings of the units.
-func parseDuration(text string) (total time.Duration, err error) {
-	if d, err := time.ParseDuration(text); err == nil {
-		return d, nil
+// flock(1) does, and the units min and d.
+func parseDuration(text string) (time.Duration, error) {
+	text = bareNumber.ReplaceAllString(text, "${0}s")
+	text = minuteUnit.ReplaceAllString(text, "m$1")
+	text = leadingDays.ReplaceAllStringFunc(text, func(term string) string {
+		n, _ := strconv.ParseFloat(strings.TrimSuffix(term, "d"), 64) // well-formed
+		return strconv.FormatFloat(24*n, 'f', -1, 64) + "h"
+	})
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, errors.New("use a duration such as 30s, 5m, 1h30m or 2d")
 	}
-	text, negative := strings.CutPrefix(strings.TrimSpace(text), "-")
-	if !negative {
-		text = strings.TrimPrefix(text, "+")
-	}
-	if bareNumber.MatchString(text) {
-		text += "s"
-	}
-	for more := true; more; more = text != "" {
-		term := durationTerm.FindStringSubmatch(text)
-		if term == nil {
-			return 0, errDuration
-		}
-		d, err := parseTerm(term[1], term[2])
-		if err != nil {
-			return 0, err
-		}
-		if d > math.MaxInt64-total {
-			return 0, errDurationRange
-		}
-		total, text = total+d, text[len(term[0]):]
-	}
-	if negative {
-		total = -total
-	}
-	return total, nil
-}
-
-// parseTerm returns the length of a well-formed number of the unit called name.
-func parseTerm(number, name string) (time.Duration, error) {
-	if name == "M" { // months, to systemd
-		return 0, errDuration
-	}
-	for _, unit := range units {
-		if names := strings.Fields(unit.names); slices.Contains(names, strings.ToLower(name)) {
-			d, err := time.ParseDuration(number + names[0])
-			if err != nil || d > math.MaxInt64/unit.times {
-				return 0, errDurationRange
-			}
-			return d * unit.times, nil
-		}
-	}
-	return 0, errDuration
+	return d, nil
 }
