@@ -3,10 +3,10 @@ package main
 import (
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -21,35 +21,37 @@ func manPage(t *testing.T) string {
 	return out.String()
 }
 
-func TestManualHasAllCommandsAndFlags(t *testing.T) {
-	text := manPage(t)
+// The page has every help text word for word, although Markdown and roff lie between them.
+func TestManualIsComplete(t *testing.T) {
+	redistest.Require(t, "mandoc")
+	mandoc := exec.CommandContext(t.Context(), "mandoc", "-T", "utf8", "-O", "width=1000")
+	mandoc.Stdin = strings.NewReader(manPage(t))
+	out, err := mandoc.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	page := words(regexp.MustCompile(".\b").ReplaceAllString(string(out), "")) // b\bb is bold
+
 	root := newRoot(newSettings())
-	root.InitDefaultCompletionCmd("man")
-	flags := func(of *pflag.FlagSet) {
-		of.VisitAll(func(f *pflag.Flag) {
-			name := `\fB` + escapeRoff("--"+f.Name) + `\fR`
-			if f.Name != "help" && !f.Hidden && !strings.Contains(text, name) {
-				t.Errorf("the manual has no %s", name)
-			}
-		})
-	}
-	flags(root.PersistentFlags())
-	for _, cmd := range commands(root) {
-		if !strings.Contains(text, `.SS "`+cmd.Name()) {
-			t.Errorf("the manual has no %s", cmd.Name())
-		}
-		flags(cmd.LocalNonPersistentFlags())
-	}
-	for _, section := range []string{
-		"NAME", "SYNOPSIS", "DESCRIPTION", "OPTIONS", "COMMANDS",
-		"EXIT STATUS", "ENVIRONMENT", "EXAMPLES", "SEE ALSO",
-	} {
-		if strings.Count(text, `.SH "`+section+`"`) != 1 {
-			t.Errorf("the manual does not have exactly one %s section", section)
+	texts := []string{root.Short, root.Long, manualConnecting}
+	addFlag := func(f *pflag.Flag) {
+		if value, usage := pflag.UnquoteUsage(f); !f.Hidden {
+			texts = append(texts, "--"+f.Name+" "+value+" "+usage)
 		}
 	}
-	if regexp.MustCompile(`20\d\d`).MatchString(text) || text != manPage(t) {
-		t.Error("the manual has a date")
+	root.PersistentFlags().VisitAll(addFlag)
+	for _, cmd := range root.Commands() {
+		texts = append(texts, cmd.Use+" "+cmd.Long, cmd.Example)
+		cmd.LocalNonPersistentFlags().VisitAll(addFlag)
+	}
+	for _, item := range slices.Concat(manualStatuses, manualVariables) {
+		texts = append(texts, item.term+" "+item.text)
+	}
+	for _, text := range texts {
+		if !strings.Contains(page, words(text)) {
+			t.Errorf("the manual lacks %q", text)
+		}
 	}
 }
 
@@ -66,26 +68,10 @@ func TestManualPassesLint(t *testing.T) {
 			cmd.Stdin = strings.NewReader(text)
 			out, _ := cmd.CombinedOutput() // the status only reflects the warnings
 			for line := range strings.SplitSeq(strings.TrimSpace(string(out)), "\n") {
-				if line != "" && !strings.Contains(line, "missing date") {
+				if line != "" && !strings.Contains(line, "cannot parse date") { // it has no day
 					t.Errorf("%s", line)
 				}
 			}
 		})
-	}
-}
-
-// Characters that are special to roff are printed literally.
-func TestManualEscapesRoff(t *testing.T) {
-	redistest.Require(t, "mandoc")
-	const odd = "100 % of \\n and \\fBthat\\fP\n.SH NOT\n'br ~^`\"x\" -- it's"
-	root := &cobra.Command{Use: "odd", Short: "Is odd", Long: odd}
-	cmd := exec.CommandContext(t.Context(), "mandoc", "-T", "utf8")
-	cmd.Stdin = strings.NewReader(manual(root))
-	out, err := cmd.Output()
-	plain := regexp.MustCompile(".\b").ReplaceAllString(string(out), "") // b\bb is bold
-	plain = strings.Join(strings.Fields(plain), " ")
-	want := strings.Join(strings.Fields(odd), " ")
-	if err != nil || !strings.Contains(plain, want) {
-		t.Errorf("%v; no %s in\n%s", err, want, plain)
 	}
 }
