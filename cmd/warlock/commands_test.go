@@ -5,7 +5,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/charmbracelet/x/ansi"
@@ -287,42 +286,6 @@ func TestBreak(t *testing.T) {
 	})
 }
 
-// A command that would see only some of the locks, or none, says how to fix the URL.
-func TestURLForWrongServerKind(t *testing.T) {
-	t.Parallel()
-	node, other := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, node, other)
-	sentinel := redistest.Start(t).StartSentinel("main")
-	synctest.Test(t, func(t *testing.T) {
-		at := func(addr, line string) *call {
-			source := sourceOf(node, "redis://"+addr)
-			source.Dial = redistest.DialWithoutTimeouts
-			return beginAt(t, source, line)
-		}
-		for _, line := range []string{ // foo is on the other node
-			"ls", "top --json", "serve --listen 127.0.0.1:0", "show foo", "wait foo",
-			"release foo id", "break foo --yes", "run --try foo -- true", "run foo -- true",
-		} {
-			at(node.Addr, line).wait(exitUnavailable).reports(node.Addr + "…add ?cluster=true…")
-			at(sentinel.Addr, line).wait(exitUnavailable).reports(sentinel.Addr + " is a Sentinel…")
-		}
-		at(node.Addr, "run bar -- true").wait(0).prints("")
-		at(node.Addr+"?cluster=true", "ls").wait(0).reports("no locks in …")
-	})
-}
-
-// A waiting command reports the outage first, and then the diagnosis.
-func TestWaitDiagnosesTLSMismatch(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	source := sourceOf(s, "rediss://"+s.Addr)
-	source.Dial = redistest.DialWithoutTimeouts
-	c := beginAt(t, source, "run k -- true")
-	diagnosed := func() bool { return strings.Count(c.stderr.String(), "\n") > 1 }
-	redistest.Eventually(t, diagnosed, "the diagnosis is printed")
-	c.reports("…still waiting: …\nwarlock: " + s.Addr + " does not use TLS…")
-}
-
 func TestUsageErrors(t *testing.T) {
 	longOwner := "run --owner " + strings.Repeat("x", 256) + " k -- true"
 	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
@@ -330,9 +293,9 @@ func TestUsageErrors(t *testing.T) {
 		for line, says := range map[string]string{
 			"--log":             "no command",
 			"nonsense":          `unknown command "nonsense" for "warlock" (see warlock --help)`,
-			"list":              `unknown command "list" for "warlock": did you mean ls?`,
-			"list --json":       "did you mean ls?",
-			"unlock k":          "did you mean release?",
+			"list":              `unknown command "list" for "warlock" Did you mean this? ls (see`,
+			"list --json":       "Did you mean this? ls",
+			"unlock k":          "Did you mean this? release",
 			"--nonsense":        "--nonsense (see warlock --help)",
 			"show":              "show takes a KEY",
 			"show a b":          "show takes a KEY",

@@ -5,18 +5,17 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
-	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 )
 
 // A runFunc is a cobra RunE function.
 type runFunc = func(*cobra.Command, []string) error
 
-// withChecks wraps run, a command that uses Redis. It warns of settings that have no effect,
-// and ends the command if a certificate is rejected for good, which the library would retry.
+// withChecks wraps run, a command that uses Redis. It warns of settings that have no effect, ends
+// the command if a certificate is rejected for good, which the library would retry, and adds the
+// setting to change to an error from Redis.
 func (s *settings) withChecks(run runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		for _, warning := range s.source.Warnings() {
@@ -30,29 +29,9 @@ func (s *settings) withChecks(run runFunc) runFunc {
 		if cause := context.Cause(ctx); errors.As(cause, new(*connect.CertificateError)) {
 			return &exit{status: exitUnavailable, err: cause}
 		}
+		if e, ok := errors.AsType[*exit](err); ok && e.status == exitUnavailable {
+			e.err = s.source.Explain(e.err)
+		}
 		return err
 	}
-}
-
-// withDiagnosis wraps run so that Redis errors name the setting to fix. The library's
-// errors are meant for programmers and know nothing of URLs or password files.
-func (s *settings) withDiagnosis(run runFunc) runFunc {
-	return func(cmd *cobra.Command, args []string) error {
-		err := run(cmd, args)
-		var e *exit
-		var reply redis.Error
-		if !errors.As(err, &e) || e.status != exitUnavailable ||
-			!errors.Is(err, warlock.ErrUnavailable) && !errors.As(err, &reply) {
-			return err
-		}
-		return &exit{status: exitUnavailable, err: s.diagnose(cmd.Context(), err)}
-	}
-}
-
-// diagnose returns an error that names the setting to fix, or err if it finds none.
-func (s *settings) diagnose(ctx context.Context, err error) error {
-	if why := s.source.Diagnose(ctx); why != nil {
-		return why
-	}
-	return s.source.ExplainLogin(err)
 }

@@ -78,6 +78,6 @@ func (w *checkedWriter) Write(p []byte) (n int, err error) {
 
 // oneLine returns the text of err on one line, without the "warlock: " prefix.
 func oneLine(err error) string {
-	lines := strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' })
+	lines := strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' || r == '\t' })
 	return strings.TrimPrefix(strings.Join(lines, " "), "warlock: ")
 }

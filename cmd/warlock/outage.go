@@ -14,6 +14,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
+
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 )
 
 const (
@@ -24,8 +26,6 @@ const (
 	reportBurst    = 5
 	reportInterval = time.Minute
 )
-
-var errNoResponse = errors.New("no response")
 
 // An outageReporter reports Redis failures and recoveries while a command waits.
 // It is a go-redis hook that watches the script that the wait runs anyway, so it
@@ -66,7 +66,7 @@ func (r *outageReporter) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		if !r.isWaitScript(cmd) {
 			return next(ctx, cmd)
 		}
-		r.record(errNoResponse)
+		r.record(connect.ErrNoResponse)
 		err := next(ctx, cmd)
 		if err != nil || r.waitHasBegun() { // a server that cannot grant still tells the prefix
 			r.record(err)
@@ -83,7 +83,7 @@ func (r *outageReporter) ProcessPipelineHook(
 		if i < 0 {
 			return next(ctx, cmds)
 		}
-		r.record(errNoResponse)
+		r.record(connect.ErrNoResponse)
 		err := next(ctx, cmds)
 		r.record(cmds[i].Err())
 		return err
@@ -116,14 +116,14 @@ func (r *outageReporter) waitHasBegun() bool {
 	return r.script != ""
 }
 
-// record records the outcome of a script. A script in flight counts as errNoResponse.
+// record records the outcome of a script. A script in flight counts as ErrNoResponse.
 func (r *outageReporter) record(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.ctx.Err() != nil, redis.HasErrorPrefix(err, "NOSCRIPT"): // go-redis resends at once
 		return
-	case err == nil || errors.Is(err, redis.Nil):
+	case err == nil || err == redis.Nil: // a wrapped Nil is from a Sentinel without the master
 		if r.reported != "" {
 			fmt.Fprintf(r.out, "warlock: Redis is available again after %v\n",
 				time.Since(r.since).Round(time.Second))
@@ -133,7 +133,7 @@ func (r *outageReporter) record(err error) {
 		return
 	case r.since.IsZero():
 		r.since, r.err = time.Now(), err
-	case err != errNoResponse:
+	case err != connect.ErrNoResponse:
 		r.err = err
 	}
 	if r.timer == nil && causeOf(r.err) != r.reported {
@@ -151,33 +151,20 @@ func (r *outageReporter) resetLocked() {
 	r.since, r.err, r.reported, r.timer = time.Time{}, nil, "", nil
 }
 
-// report reports the outage that began at since, unless it is over. A diagnosis follows on a
-// line of its own, because it takes seconds if Redis hangs.
+// report reports the outage that began at since, unless it is over.
 func (r *outageReporter) report(since time.Time) {
-	var err error // to diagnose
-	r.ifOngoing(since, func() {
-		if !r.succeeded || causeOf(r.err) != noReply { // otherwise the settings are not at fault
-			err = r.err
-		}
-		fmt.Fprintln(r.out, "warlock: Redis is unavailable; still waiting:", oneLine(r.err))
-		r.reported, r.timer = causeOf(r.err), nil
-		r.burstAt = time.Now().Add(max(0, time.Until(r.burstAt)) + reportInterval)
-	})
-	if err == nil {
-		return
-	}
-	if why := r.settings.diagnose(r.ctx, err); why != err {
-		r.ifOngoing(since, func() { fmt.Fprintln(r.out, "warlock:", oneLine(why)) })
-	}
-}
-
-// ifOngoing calls f with r.mu held, unless the outage that began at since is over.
-func (r *outageReporter) ifOngoing(since time.Time, f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.since.Equal(since) {
-		f()
+	if !r.since.Equal(since) {
+		return
 	}
+	err := r.err
+	if !r.succeeded || causeOf(err) != noReply { // otherwise the settings are not at fault
+		err = r.settings.source.Explain(err)
+	}
+	fmt.Fprintln(r.out, "warlock: Redis is unavailable; still waiting:", oneLine(err))
+	r.reported, r.timer = causeOf(r.err), nil
+	r.burstAt = time.Now().Add(max(0, time.Until(r.burstAt)) + reportInterval)
 }
 
 const noReply = "no reply"

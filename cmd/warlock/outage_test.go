@@ -126,8 +126,7 @@ func TestStandbySurvivesARotation(t *testing.T) {
 		savePassword(t, file, "new ")
 		setPassword(s, "new")
 		time.Sleep(time.Minute)
-		want := unavailable("…WRONGPASS…") +
-			"warlock: …WRONGPASS… (the password begins or ends with a space)\n"
+		want := unavailable("WRONGPASS… (the password begins or ends with a space)")
 		standby.wrote("", want)
 
 		savePassword(t, file, "new")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,7 @@ connection can then impersonate Redis and read your password.`,
 		newTop(s), newServe(s),
 	)
 	for _, cmd := range root.Commands() {
-		cmd.RunE = s.withChecks(s.withDiagnosis(cmd.RunE))
+		cmd.RunE = s.withChecks(cmd.RunE)
 	}
 	root.AddCommand(newMan())
 	completeFlags(root)
@@ -129,28 +130,22 @@ func (s *settings) listingClient(ctx context.Context) (redis.UniversalClient, er
 	if err != nil {
 		return nil, err
 	}
-	if err := s.source.Diagnose(ctx); err != nil {
-		_ = c.Close() // it has not connected
-		return nil, &exit{status: exitUnavailable, err: err}
-	}
-	checked := make(chan struct{})
-	go func() { // ends when c is closed, at the latest
-		defer close(checked)
-		s.source.CheckCertificates(ctx, c)
-	}()
+	checked := make(chan error, 1)
+	go func() { checked <- s.source.Check(ctx, c) }() // ends when c is closed, at the latest
 	select {
-	case <-checked:
-	case <-time.After(certificateCheckWait):
+	case err = <-checked:
+	case <-ctx.Done():
+	case <-time.After(checkWait):
 	}
-	if ctx.Err() != nil {
-		_ = c.Close() // it holds nothing
-		return nil, &exit{status: exitUnavailable, err: context.Cause(ctx)}
+	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		connect.Close(c)
+		return nil, &exit{status: exitUnavailable, err: err}
 	}
 	return c, nil
 }
 
-// certificateCheckWait bounds how long a server that does not reply delays a listing.
-const certificateCheckWait = 2 * time.Second
+// checkWait bounds how long a server that does not reply delays a listing.
+const checkWait = 5 * time.Second
 
 // logger returns a logger that writes to standard error if --log is set.
 func (s *settings) logger(cmd *cobra.Command) *slog.Logger {

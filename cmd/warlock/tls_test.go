@@ -171,7 +171,7 @@ func TestTLSWithCluster(t *testing.T) {
 	nodes := redistest.StartTLSCluster(t, ca, ca.Issue(loopback))
 	named := strings.Replace(nodes[0].TLSAddr, loopback, "localhost", 1)
 	at := func(addr string) connect.Source {
-		return tlsSource(addr, "&cluster", ca, ca.Issue("app"))
+		return tlsSource(addr, "&cluster=true", ca, ca.Issue("app"))
 	}
 	const both = "run --ttl 10m bar foo -- true" // bar is on the first node, foo on the second
 	beginAt(t, at(nodes[0].TLSAddr), both).wait(0)

@@ -16,13 +16,11 @@ func TestUnknownFlagIsNamed(t *testing.T) {
 			"ls --tls":                 tls,
 			"--nonsense show k":        "unknown flag: --nonsense (see warlock --help)",
 			"-c show k":                "unknown shorthand flag: 'c'…",
-			"--json ls":                "put --json after the command's name…",
-			"--try run k -- true":      "put --try after the command's name…",
-			"-q run k -- true":         "put --quiet after the command's name…",
+			"--try run k -- true":      "unknown flag: --try (see warlock --help)",
 			"ls --try":                 "unknown flag: --try (see warlock ls --help)",
-			"--ttl 5s -q run k -- ls":  "put --ttl after the command's name…",
-			"--ttl 5s rnu k -- ls":     `unknown command "rnu"…`,
 			"--log nonsense --tls":     `unknown command "nonsense"…`,
+
+			"--json --redis redis://:pw@db ls": "unknown flag: --json (see warlock --help)",
 		} {
 			begin(t, s, line).wait(exitUsage).reports(says)
 		}

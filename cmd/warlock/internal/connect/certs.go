@@ -1,6 +1,8 @@
 package connect
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -10,14 +12,13 @@ import (
 	"strings"
 )
 
-// maxPEM is the maximum size of a PEM file, in bytes. A system's CA bundle has about 200 KiB.
-const maxPEM = 4 << 20
-
 // A setting is the value of a TLS flag, or else of its variable.
 type setting struct {
 	name  string // for messages
 	value string
 }
+
+func (s setting) String() string { return s.name + " " + s.value }
 
 // tlsSettings are the TLS flags in effect.
 type tlsSettings struct{ caCert, cert, key, sni setting }
@@ -54,13 +55,13 @@ func (t tlsSettings) roots() (*x509.CertPool, error) {
 		return nil, nil
 	}
 	return lastGood(t.caCert, func() (*x509.CertPool, error) {
-		certs, err := t.caCert.readPEM("CERTIFICATE")
+		certs, err := t.caCert.readPEM()
 		if err != nil {
 			return nil, err
 		}
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(certs) {
-			return nil, t.caCert.problem("has no valid certificate")
+			return nil, fmt.Errorf("%v has no certificate in PEM format", t.caCert)
 		}
 		return pool, nil
 	})
@@ -79,70 +80,45 @@ func (t tlsSettings) certificate() (tls.Certificate, error) {
 }
 
 func (t tlsSettings) readCertificate() (pair tls.Certificate, err error) {
-	certs, err := t.cert.readPEM("CERTIFICATE")
-	if err != nil {
+	keyFile := t.key
+	if keyFile.value == "" {
+		keyFile = t.cert
+	}
+	certs, certErr := t.cert.readPEM()
+	key, keyErr := keyFile.readPEM()
+	if err := cmp.Or(certErr, keyErr); err != nil {
 		return pair, err
 	}
-	from := t.key
-	if from.value == "" {
-		from = t.cert
-	}
-	key, err := from.readPEM("PRIVATE KEY")
+	pair, err = tls.X509KeyPair(certs, key)
 	switch {
-	case errors.Is(err, errNoBlock) && t.key.value == "":
-		return pair, t.cert.problem("has no private key: set --key")
-	case err != nil:
-		return pair, err
-	case strings.Contains(string(key), "ENCRYPTED PRIVATE KEY"),
-		strings.Contains(string(key), "Proc-Type: 4,ENCRYPTED"):
-		return pair, from.problem("has an encrypted key: decrypt it with openssl pkey")
+	case err == nil:
+		return pair, nil
+	case bytes.Contains(key, []byte("ENCRYPTED")): // err is a dump of ASN.1 tags
+		return pair, fmt.Errorf("%v has an encrypted key: decrypt it with openssl pkey", keyFile)
+	case t.key.value == "":
+		return pair, fmt.Errorf("%v without --key: %w", t.cert, err)
 	}
-	if pair, err = tls.X509KeyPair(certs, key); err != nil {
-		// The parser's errors may quote parts of the key.
-		return pair, from.problem("has no valid key for the first certificate in " + t.cert.value)
-	}
-	return pair, nil
+	return pair, fmt.Errorf("%v with %v: %w", t.cert, t.key, err)
 }
 
-var errNoBlock = errors.New("in PEM format")
-
-// readPEM returns the blocks in the file s whose type ends in kind. There is at least one.
-func (s setting) readPEM(kind string) (blocks []byte, err error) {
-	text, err := readText(s.value, maxPEM)
-	var open *fs.PathError
-	if errors.As(err, &open) && mayBeKey(s.value) {
-		return nil, fmt.Errorf("%s: %w (give its name, not its contents)", s.name, open.Err)
-	} else if err != nil {
+// readPEM returns the contents of the file s.
+func (s setting) readPEM() ([]byte, error) {
+	text, err := ReadSecret(s.value)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok { // the "name" may be a pasted key
+		return nil, fmt.Errorf("%s must name a readable file: %w", s.name, failed.Err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
-	// Pasted text may be indented, and joined files may each have a byte order mark.
-	var rest []byte
-	isBreak := func(r rune) bool { return r == '\n' || r == '\r' || r == '\uFEFF' }
-	for line := range strings.FieldsFuncSeq(text, isBreak) {
-		rest = append(rest, strings.TrimSpace(line)+"\n"...)
-	}
+	// Files that were joined may each have a byte order mark.
+	data := []byte(strings.ReplaceAll(text, "\uFEFF", "\n"))
+	// crypto/tls and x509 would silently skip a block that they cannot decode.
+	rest := data
 	for range strings.Count(text, "-----BEGIN") {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
-			return nil, s.problem("has an incomplete or damaged PEM block")
-		}
-		if strings.HasSuffix(block.Type, kind) {
-			blocks = append(blocks, pem.EncodeToMemory(block)...)
+			return nil, fmt.Errorf("%v has a PEM block that is incomplete, indented or damaged", s)
 		}
 	}
-	if blocks == nil {
-		return nil, fmt.Errorf("%w %w", s.problem("has no "+strings.ToLower(kind)), errNoBlock)
-	}
-	return blocks, nil
-}
-
-// mayBeKey reports whether a file name may really be a key, as PEM or in base64.
-func mayBeKey(name string) bool {
-	return strings.Contains(name, "-----") || strings.Contains(name, "\n") ||
-		len(name) >= 64 && !strings.ContainsAny(name, `.-_\`)
-}
-
-// problem returns an error that says what is wrong with the file s.
-func (s setting) problem(what string) error {
-	return fmt.Errorf("%s: %s %s", s.name, s.value, what)
+	return data, nil
 }

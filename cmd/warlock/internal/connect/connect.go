@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -51,15 +52,21 @@ func (s Source) Open() (redis.UniversalClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.base.Scheme != "rediss" {
-		return a.client(redisLogin, sentinelLogin)
+	if a.base.Scheme == "rediss" {
+		a.watch = newRejectionWatch(s.OnRejected)
 	}
-	a.watch = newRejectionWatch(s.OnRejected)
 	client, err := a.client(redisLogin, sentinelLogin)
-	if err == nil {
+	if err != nil {
+		return nil, invalidURL(err)
+	}
+	if a.watch != nil {
 		a.watch.attach(client)
 	}
-	return client, err
+	return client, nil
+}
+
+func invalidURL(err error) error {
+	return fmt.Errorf("invalid Redis URL: %s", strings.TrimPrefix(err.Error(), "redis: "))
 }
 
 // closeTimeout bounds Close.
@@ -87,9 +94,12 @@ func (s Source) Name() string {
 
 // address parses the URL that is in effect.
 func (s Source) address() (address, error) {
-	a, err := parse(firstNonEmpty(s.URL, s.Env("WARLOCK_REDIS"), s.Env("REDIS_URL"), defaultURL))
+	a, err := parse(cmp.Or(s.URL, s.Env("WARLOCK_REDIS"), s.Env("REDIS_URL"), defaultURL))
+	if err != nil {
+		return a, invalidURL(err)
+	}
 	a.dial = s.Dial
-	return a, err
+	return a, nil
 }
 
 // Env returns the value of an environment variable.
@@ -123,20 +133,11 @@ func (s Source) resolve() (a address, redisLogin, sentinelLogin loginFunc, err e
 	return a, redisLogin, sentinelLogin, err
 }
 
-func firstNonEmpty(values ...string) string {
-	for _, v := range values {
-		if v != "" {
-			return v
-		}
-	}
-	return ""
-}
-
 // client returns a client for a that uses the given credentials instead of the URL's.
 func (a address) client(l, sentinel loginFunc) (c redis.UniversalClient, err error) {
 	defer func() { // go-redis panics if a number is out of range
 		if recover() != nil {
-			c, err = nil, errors.New("invalid Redis URL: an option value is out of range")
+			c, err = nil, errors.New("an option value is out of range")
 		}
 	}()
 	switch {
@@ -147,7 +148,7 @@ func (a address) client(l, sentinel loginFunc) (c redis.UniversalClient, err err
 	}
 	o, err := redis.ParseURL(a.base.String())
 	if err != nil {
-		return nil, optionError(err)
+		return nil, err
 	}
 	o.CredentialsProviderContext = l
 	o.ContextTimeoutEnabled = true
@@ -157,14 +158,14 @@ func (a address) client(l, sentinel loginFunc) (c redis.UniversalClient, err err
 }
 
 func (a address) clusterClient(l loginFunc) (redis.UniversalClient, error) {
-	if path := strings.Trim(a.base.Path, "/"); path != "" && path != "0" {
-		return nil, errors.New("invalid Redis URL: a Cluster supports only database 0")
-	}
-	o, err := redis.ParseClusterURL(a.withHosts())
+	o, err := redis.ParseClusterURL(a.base.String())
 	if err != nil {
-		return nil, optionError(err)
+		return nil, err
 	}
-	if o.TLSConfig != nil && len(a.hosts) > 1 {
+	if path := strings.Trim(a.base.Path, "/"); path != "" && path != "0" { // go-redis ignores it
+		return nil, errors.New("a Cluster supports only database 0")
+	}
+	if o.TLSConfig != nil && len(o.Addrs) > 1 {
 		o.TLSConfig.ServerName = "" // verify each host against its own name
 	}
 	o.CredentialsProviderContext = l
@@ -175,11 +176,11 @@ func (a address) clusterClient(l loginFunc) (redis.UniversalClient, error) {
 }
 
 func (a address) failoverClient(l, sentinel loginFunc) (redis.UniversalClient, error) {
-	o, err := redis.ParseFailoverURL(a.withHosts())
+	o, err := redis.ParseFailoverURL(a.base.String())
 	if err != nil {
-		return nil, optionError(err)
+		return nil, err
 	}
-	if o.TLSConfig != nil && len(a.hosts) > 1 {
+	if o.TLSConfig != nil && len(o.SentinelAddrs) > 1 {
 		o.TLSConfig.ServerName = "" // as for a Cluster
 	}
 	o.MasterName = a.master

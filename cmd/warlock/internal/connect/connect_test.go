@@ -1,7 +1,6 @@
 package connect
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -106,10 +105,8 @@ func TestSentinelsHaveTheirOwnLogin(t *testing.T) {
 
 func TestSecretFiles(t *testing.T) {
 	for text, want := range map[string]string{
-		"pw": "pw", "pw\n": "pw", "pw\r\n": "pw", " pw \n": " pw ", "pw\n \n": "pw",
-		tricky + "\n": tricky, "ä€𝄞\n": "ä€𝄞",
-		"\uFEFFpw\r\n": "pw", "\xff\xfep\x00\xe4\x00\r\x00\n\x00": "pä", "\xfe\xff\x00p": "p",
-		"\xff\xfe\x01": "\xff\xfe\x01", // not UTF-16
+		"pw": "pw", "pw\n\n": "pw", " pw \n": " pw ", tricky + "\n": tricky,
+		"p\xe4\n": "p\xe4", // not UTF-8
 	} {
 		if got, err := secret(writeFile(t, text)); got != want || err != nil {
 			t.Errorf("a file of %q: %q, %v", text, got, err)
@@ -119,7 +116,9 @@ func TestSecretFiles(t *testing.T) {
 		"no such file": filepath.Join(t.TempDir(), "missing"),
 		"a directory":  t.TempDir(),
 		"is empty":     writeFile(t, "\n"),
-		"is too long":  writeFile(t, strings.Repeat(secretWord, maxSecret)),
+		"is too long":  writeFile(t, secretWord+strings.Repeat("x", maxFileSize)),
+
+		"has more than one line: remove": writeFile(t, secretWord+"\n# rotated in May\n"),
 	} {
 		got, err := secret(file)
 		text := fmt.Sprint(err)
@@ -146,31 +145,6 @@ func TestSecretIsReadAgain(t *testing.T) {
 		}
 		if got, err := secret(file); got != step.want || err != nil {
 			t.Errorf("step %d: %q, %v; want %q", i, got, err, step.want)
-		}
-	}
-}
-
-func TestExplainLogin(t *testing.T) {
-	wrong, other := errors.New("WRONGPASS invalid"), errors.New("LOADING")
-	const password, user = " (the password begins or ends with a space)",
-		" (the user name begins or ends with a space)"
-	for _, c := range []struct {
-		env  environment
-		err  error
-		hint string
-	}{
-		{environment{"WARLOCK_PASSWORD_FILE": writeFile(t, "pw \n")}, wrong, password},
-		{environment{"WARLOCK_PASSWORD_FILE": writeFile(t, "pw \n")}, other, ""},
-		{environment{"WARLOCK_PASSWORD_FILE": writeFile(t, "p w\n")}, wrong, ""},
-		{environment{"WARLOCK_PASSWORD": "\tpw"}, wrong, password},
-		{environment{"WARLOCK_USER_FILE": writeFile(t, " jane")}, wrong, user},
-		{environment{"WARLOCK_SENTINEL_PASSWORD": "pw "}, wrong, ""},
-		{withURL(environment{"WARLOCK_SENTINEL_PASSWORD": "pw "}, "redis://a?master=m"),
-			wrong, password},
-	} {
-		got := Source{Getenv: c.env.get}.ExplainLogin(c.err)
-		if !errors.Is(got, c.err) || got.Error() != c.err.Error()+c.hint {
-			t.Errorf("%q: %v, want the hint %q", c.env, got, c.hint)
 		}
 	}
 }

@@ -1,8 +1,9 @@
 package connect
 
 import (
+	"cmp"
 	"context"
-	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
@@ -45,7 +46,7 @@ func (s Source) credential(flag, file, fromURL, variable string) (string, error)
 		return value, nil
 	}
 	value, err := secret(s.Env(variable + "_FILE"))
-	return firstNonEmpty(value, fromURL), err
+	return cmp.Or(value, fromURL), err
 }
 
 // Warnings describes the settings that have no effect. It omits the user name, which
@@ -55,7 +56,8 @@ func (s Source) Warnings() (warnings []string) {
 	if err != nil {
 		return nil
 	}
-	if a.skipsVerify() && a.tls.caCert.value != "" {
+	skipsVerify, _ := strconv.ParseBool(a.base.Query().Get("skip_verify"))
+	if skipsVerify && a.tls.caCert.value != "" {
 		warnings = append(warnings, a.tls.caCert.name+" is ignored, because skip_verify in "+
 			"the URL accepts any certificate: remove skip_verify to verify the server")
 	}
@@ -82,30 +84,11 @@ func onFailoverConnect(sentinels loginFunc, name string) func(context.Context, *
 		user, password, err := sentinels(ctx)
 		// go-redis calls OnConnect for the master too, whose address has this placeholder.
 		if password != "" && !strings.HasPrefix(conn.String(), "Redis<FailoverClient ") {
-			err = conn.AuthACL(ctx, firstNonEmpty(user, "default"), password).Err()
+			err = conn.AuthACL(ctx, cmp.Or(user, "default"), password).Err()
 		}
 		if err == nil && name != "" {
 			err = conn.ClientSetName(ctx, name).Err()
 		}
 		return err
 	}
-}
-
-// ExplainLogin adds a hint to err if it is a failed login, and a user or password begins or
-// ends with a space. Such a space is easy to save by accident, and hard to see.
-func (s Source) ExplainLogin(err error) error {
-	_, redisLogin, sentinelLogin, readErr := s.resolve()
-	if readErr != nil || !strings.Contains(fmt.Sprint(err), "WRONGPASS") {
-		return err
-	}
-	for _, read := range []loginFunc{redisLogin, sentinelLogin} {
-		user, password, _ := read(context.Background())
-		if password != strings.TrimSpace(password) {
-			return fmt.Errorf("%w (the password begins or ends with a space)", err)
-		}
-		if user != strings.TrimSpace(user) {
-			return fmt.Errorf("%w (the user name begins or ends with a space)", err)
-		}
-	}
-	return err
 }

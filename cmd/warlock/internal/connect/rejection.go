@@ -134,18 +134,3 @@ func (w nodeWatch) check(cmd redis.Cmder, err error) error {
 	}
 	return err
 }
-
-// CheckCertificates connects client, which s opened, to every master if it uses TLS, so that
-// OnRejected need not wait for the first request. It ignores all other errors.
-func (s Source) CheckCertificates(ctx context.Context, client redis.UniversalClient) {
-	if a, _ := s.address(); a.base.Scheme != "rediss" {
-		return
-	}
-	if cluster, ok := client.(*redis.ClusterClient); ok {
-		_ = cluster.ForEachMaster(ctx, func(ctx context.Context, node *redis.Client) error {
-			return node.Ping(ctx).Err()
-		})
-		return
-	}
-	client.Ping(ctx)
-}

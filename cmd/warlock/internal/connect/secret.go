@@ -1,18 +1,18 @@
 package connect
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 	"sync"
-	"unicode/utf16"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// maxSecret is the maximum size of a file with a user name, password or token, in bytes.
-const maxSecret = 64 << 10
+// maxFileSize bounds what is read from a file. A system's CA bundle has about 200 KiB.
+const maxFileSize = 4 << 20
 
 var (
 	lastTexts  sync.Map // maps a file name to the text last read from that file
@@ -25,12 +25,15 @@ func secret(file string) (string, error) {
 	if file == "" {
 		return "", nil
 	}
-	return lastGood(file, func() (string, error) { return ReadSecret(file) })
+	return lastGood(file, func() (string, error) {
+		text, err := ReadSecret(file)
+		if strings.ContainsAny(text, "\r\n") {
+			return "", fmt.Errorf("%s has more than one line: "+
+				"remove every line but the one with the password or user name", file)
+		}
+		return text, err
+	})
 }
-
-// ReadSecret returns the text of a file, without a byte order mark or final line ending.
-// An empty file is an error.
-func ReadSecret(file string) (string, error) { return readText(file, maxSecret) }
 
 // lastGood returns the result of load. If load fails, as it may while a file is being
 // replaced, it returns the last value that was loaded for key, if there is one.
@@ -44,8 +47,9 @@ func lastGood[T any](key any, load func() (T, error)) (T, error) {
 	return value, err
 }
 
-// readText is like ReadSecret for a file of at most limit bytes. It reads a pipe only once.
-func readText(file string, limit int) (string, error) {
+// ReadSecret returns the text of a file, without a byte order mark or line endings at its end.
+// An empty file is an error. It reads a pipe only once.
+func ReadSecret(file string) (string, error) {
 	last, known := lastTexts.Load(file)
 	if info, err := os.Stat(file); known && err == nil && !info.Mode().IsRegular() {
 		return last.(string), nil
@@ -55,40 +59,17 @@ func readText(file string, limit int) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
-	if err != nil {
+	decoded := transform.NewReader(f, unicode.BOMOverride(transform.Nop))
+	data, err := io.ReadAll(io.LimitReader(decoded, maxFileSize+1))
+	text := strings.TrimRight(string(data), "\r\n")
+	switch {
+	case err != nil:
 		return "", err
-	}
-	if len(data) > limit {
-		return "", fmt.Errorf("%s is too long: the limit is %d KiB", file, limit>>10)
-	}
-	text := trimBlankLines(decode(data))
-	if text == "" {
+	case len(data) > maxFileSize:
+		return "", fmt.Errorf("%s is too long: the limit is %d MiB", file, maxFileSize>>20)
+	case text == "":
 		return "", fmt.Errorf("%s is empty", file)
 	}
 	lastTexts.Store(file, text)
 	return text, nil
-}
-
-// trimBlankLines removes the final line ending and any blank lines after it. Spaces at the end
-// of the last line stay, since they may belong to a password.
-func trimBlankLines(text string) string {
-	end := len(strings.TrimRight(text, " \t\r\n"))
-	if i := strings.IndexAny(text[end:], "\r\n"); i >= 0 {
-		return text[:end+i]
-	}
-	return text
-}
-
-// decode removes a byte order mark. If the mark says UTF-16, which is what Windows PowerShell
-// writes, it converts the text to UTF-8.
-func decode(data []byte) string {
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(data) >= 2 && len(data)%2 == 0 && order.Uint16(data) == '\uFEFF' {
-			units := make([]uint16, len(data)/2)
-			_, _ = binary.Decode(data, order, units) // data is long enough
-			return string(utf16.Decode(units[1:]))
-		}
-	}
-	return string(bytes.TrimPrefix(data, []byte("\uFEFF")))
 }

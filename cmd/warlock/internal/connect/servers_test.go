@@ -159,7 +159,7 @@ func TestRotation(t *testing.T) {
 		}
 	}
 	for _, url := range []string{
-		server.Addr, node.Addr + "?cluster", sentinel.Addr + "?master=invoices",
+		server.Addr, node.Addr + "?cluster=true", sentinel.Addr + "?master=invoices",
 	} {
 		rotate("new", "old")
 		client := newClient(t, Source{URL: "redis://" + url}, env)
@@ -212,7 +212,7 @@ func TestTLSToPlaintextPort(t *testing.T) {
 		return n
 	}
 	before := connections()
-	for _, kind := range []string{"", "&cluster&max_redirects=-1"} {
+	for _, kind := range []string{"", "&cluster=true&max_redirects=-1"} {
 		url := "rediss://" + s.Addr + "?dial_timeout=50ms" + kind
 		_, err := whoAmI(t, Source{URL: url}, nil)
 		if err == nil || !strings.Contains(err.Error(), "TLS connection to "+s.Addr+" timed out") {

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -28,28 +31,28 @@ func TestTLSFiles(t *testing.T) {
 	cert, key := textOf(t, own.File), textOf(t, own.KeyFile)
 	keyLine := strings.Split(key, "\n")[1]
 	file := func(text string) string { return writeFile(t, text) }
-	wide := "\xff\xfe" + strings.Join(strings.Split(cert+key, ""), "\x00") + "\x00"
-	legacy := strings.Replace(key, "\n", "\nProc-Type: 4,ENCRYPTED\n\n", 1)
+	scrambled := strings.Replace(key, keyLine, strings.Repeat("A", len(keyLine)), 1)
+	legacy := strings.Replace(scrambled, "\n", "\nProc-Type: 4,ENCRYPTED\n\n", 1)
 	for i, c := range []struct {
 		source     Source
 		flag, says string
 	}{
 		{Source{Cert: file(key + cert)}, "", ""},
-		{Source{Cert: file(wide), CACert: file(wide)}, "", ""},
-		{Source{Cert: file("\uFEFF" + cert + "\uFEFF" + key)}, "", ""},
-		{Source{Cert: file(strings.ReplaceAll(cert+key, "\n", " \r\n  "))}, "", ""},
 		{Source{CACert: file(strings.Repeat(cert, 500))}, "", ""},
-		{Source{CACert: ca.File + ".none"}, "--cacert", ".none"},
+		{Source{CACert: ca.File + ".none"}, "--cacert", "no such file"},
 		{Source{CACert: own.KeyFile}, "--cacert", "has no certificate in PEM format"},
 		{Source{CACert: file(cert + cert[:100])}, "--cacert", "incomplete"},
-		{Source{Cert: own.File}, "--cert", "has no private key: set --key"},
+		{Source{CACert: file(cert + "  " + cert + cert)}, "--cacert", "indented"},
+		{Source{Cert: own.File}, "--cert", "without --key"},
 		{Source{Key: own.KeyFile}, "--key", "requires --cert"},
-		{Source{Cert: own.File, Key: ca.KeyFile}, "--key", "has no valid key for"},
-		{Source{Cert: own.File, Key: file(keyLine)}, "--key", "has no private key in PEM"},
-		{Source{Cert: own.File, Key: key}, "--key", "give its name, not its contents"},
-		{Source{Cert: own.File, Key: keyLine}, "--key", "give its name, not its contents"},
+		{Source{Cert: own.File, Key: ca.KeyFile}, "--cert", "does not match"},
+		{Source{Cert: own.File, Key: file(keyLine)}, "--cert", "PEM data in key input"},
+		{Source{Cert: own.File, Key: key}, "--key", "must name a readable file"},
+		{Source{Cert: own.File, Key: keyLine}, "--key", "must name a readable file"},
+		{Source{Cert: own.File, Key: file(strings.ReplaceAll(key, "\n", " "))},
+			"--key", "damaged"},
 		{Source{Cert: own.File, Key: file(legacy)}, "--key", "encrypted"},
-		{Source{Cert: file(cert + strings.ReplaceAll(key, " PRIVATE", " ENCRYPTED PRIVATE"))},
+		{Source{Cert: file(cert + strings.ReplaceAll(scrambled, " PRIVATE", " ENCRYPTED PRIVATE"))},
 			"--cert", "encrypted"},
 	} {
 		_, err := c.source.tlsSettings("rediss")
@@ -57,6 +60,38 @@ func TestTLSFiles(t *testing.T) {
 		if (err == nil) != (c.says == "") || !strings.HasPrefix(text, c.flag) ||
 			!strings.Contains(text, c.says) || strings.Contains(text, keyLine) {
 			t.Errorf("case %d: %v, want %s and %q", i, err, c.flag, c.says)
+		}
+	}
+}
+
+// Files from Windows give the same result as clean ones, also after they have been joined.
+func TestFileEncodings(t *testing.T) {
+	ca, other := redistest.NewCA(t), redistest.NewCA(t)
+	own := ca.Issue("app")
+	clean, err := Source{CACert: writeFile(t, textOf(t, other.File)+textOf(t, ca.File))}.
+		tlsSettings("rediss")
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantRoots, _ := clean.roots()
+	for name, e := range map[string]encoding.Encoding{
+		"UTF-8": unicode.UTF8, "UTF-8 with a mark": unicode.UTF8BOM,
+		"UTF-16LE": unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
+		"UTF-16BE": unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
+	} {
+		save := func(text string) string {
+			saved, _ := e.NewEncoder().String(strings.ReplaceAll(text, "\n", "\r\n"))
+			return saved
+		}
+		if got, err := secret(writeFile(t, save("ä€𝄞 \n"))); got != "ä€𝄞 " {
+			t.Errorf("%s: the password is %q, %v", name, got, err)
+		}
+		settings, err := Source{
+			CACert: writeFile(t, save(textOf(t, other.File))+save(textOf(t, ca.File))),
+			Cert:   writeFile(t, save(textOf(t, own.File))+save(textOf(t, own.KeyFile))),
+		}.tlsSettings("rediss")
+		if roots, _ := settings.roots(); err != nil || !roots.Equal(wantRoots) {
+			t.Errorf("%s: %v, or a CA is missing", name, err)
 		}
 	}
 }
@@ -197,8 +232,8 @@ func TestSkipVerifyWarning(t *testing.T) {
 	ca := redistest.NewCA(t)
 	for _, base := range []string{"rediss://a?", "rediss://a,b?", "rediss://a?master=m&"} {
 		for options, want := range map[string]int{
-			"": 0, "skip_verify": 0, "skip_verify=false": 0, "skip_verify=1&skip_verify=0": 0,
-			"skip_verify=true": 1, "skip_verify=1": 1, "skip_verify=0&skip_verify=1": 1,
+			"": 0, "skip_verify": 0, "skip_verify=false": 0,
+			"skip_verify=true": 1, "skip_verify=1": 1,
 		} {
 			s := Source{URL: base + options, SNI: "db", Getenv: environment{}.get}
 			if got := s.Warnings(); len(got) != 0 {
@@ -209,12 +244,5 @@ func TestSkipVerifyWarning(t *testing.T) {
 				t.Errorf("%s: %q, want %d warnings", s.URL, got, want)
 			}
 		}
-	}
-}
-
-func TestSkipVerifyNeedsTLS(t *testing.T) {
-	_, err := parse("redis://a?skip_verify=true")
-	if !strings.Contains(fmt.Sprint(err), "rediss://") {
-		t.Errorf("%v, want a pointer to rediss://", err)
 	}
 }
