@@ -104,7 +104,8 @@ func (r *outageReporter) isWaitScript(cmd redis.Cmder) bool {
 		r.script = cmp.Or(r.script, hash)
 		return hash == r.script
 	case "eval":
-		return r.script == "" || fmt.Sprintf("%x", sha1.Sum(fmt.Append(nil, cmd.Args()[1]))) == r.script
+		hash := fmt.Sprintf("%x", sha1.Sum(fmt.Append(nil, cmd.Args()[1])))
+		return r.script == "" || hash == r.script
 	}
 	return false
 }
