@@ -33,7 +33,7 @@ func TestListAndShow(t *testing.T) {
 			"report:2026  write  cron-1/7    9 min 58 s  0\n")
 		begin(t, s, "ls report:*").wait(0).prints("KEY…\nreport:2026…\n")
 		begin(t, s, "show invoice:42").wait(0).prints("" +
-			"invoice:42: held, fencing token 9466848…\n\n" +
+			"invoice:42: held, fencing tokens issued up to 9466848…\n\n" +
 			"HOLDER      LEASE       ID\n" +
 			"web-3/4711  9 min 58 s  …/web-3/4711\n\n" +
 			"WAITER   FOR    MODE   ID\n" +
@@ -88,7 +88,7 @@ func TestPermitsAreShown(t *testing.T) {
 		}
 		queue(t, s, "k", "job")
 		begin(t, s, "ls").wait(0).prints("KEY…\nk    3/5 permits  web and 2 more  10 min 0 s  1\n")
-		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing token …\n\n" +
+		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing tokens issued up to …\n\n" +
 			"HOLDER…\nweb…\nweb…\nweb…\n\nWAITER…\njob…\n" + waiterNote + redisLine)
 		begin(t, s, "show k --json").wait(0).prints(`{"key":"k","mode":"permit",…"limit":5…` + "\n")
 	})
@@ -160,7 +160,7 @@ func TestFinishedJobIsShown(t *testing.T) {
 		begin(t, s, "ls").wait(0).prints(
 			"KEY…\nk    write  cron (finished)  ends in 49 min 58 s  0\n")
 		begin(t, s, "show k").wait(0).prints(
-			"k: held until its minimum hold ends (the job has finished), fencing token …\n\n" +
+			"k: held until its minimum hold ends (the job has finished), fencing tokens issued up to …\n\n" +
 				"HOLDER…\ncron (finished)  ends in 49 min 58 s  …:0…/cron\n" + redisLine)
 		begin(t, s, "show k --json").wait(0).prints(`…"remaining":2998,"finished":true}…` + "\n")
 		const held = "held by cron, which has finished: its minimum hold ends in 49 min 58 s"

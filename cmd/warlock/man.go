@@ -77,6 +77,7 @@ var manualVariables = []definition{
 	{"WARLOCK_TLS_SNI", "The default for --sni. The TLS variables apply only to a rediss:// URL."},
 	{"WARLOCK_KEY, WARLOCK_ID, WARLOCK_FENCE", "Set by run for its command."},
 	{"WARLOCK_OUTER_ID", "Set by a nested run: the lease IDs of the enclosing runs."},
+	{"WARLOCK_JOB_...", "Set by run under a random name, to recognize its command's processes."},
 	{"WARLOCK_TOKEN", "The access token for serve."},
 	{"SSL_CERT_FILE, SSL_CERT_DIR", "Trusted certificates for rediss:// without --cacert (Unix)."},
 	{"NO_COLOR", "If set, top does not use color."},

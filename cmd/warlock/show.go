@@ -64,7 +64,8 @@ or "idhex".`
 func printStatus(out io.Writer, s warlock.Status, redis string) {
 	fmt.Fprintf(out, "%s: %s", sanitize(s.Key), modeText(s))
 	if s.Fence != 0 {
-		fmt.Fprintf(out, ", fencing token %d", s.Fence)
+		// The holder's own token may be lower, if its process has reserved some.
+		fmt.Fprintf(out, ", fencing tokens issued up to %d", s.Fence)
 	}
 	fmt.Fprintln(out)
 	if holder.StateOfAll(s) == holder.Data {
