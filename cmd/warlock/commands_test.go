@@ -10,6 +10,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -281,7 +282,7 @@ func TestBreak(t *testing.T) {
 
 		s.Do("SET", "k", "by hand", "PX", 5000)
 		begin(t, s, "break k --yes").wait(0).prints(`k: taken from "by hand"` + "\n")
-		s.Do("SET", "k", strings.Repeat("i", maxIDLen+1))
+		s.Do("SET", "k", strings.Repeat("i", holder.MaxIDLen+1))
 		begin(t, s, "break k --yes").wait(exitNo).reports("…ID is too long…")
 	})
 }
@@ -293,10 +294,10 @@ func TestUsageErrors(t *testing.T) {
 		for line, says := range map[string]string{
 			"--log":             "no command",
 			"nonsense":          `unknown command "nonsense" for "warlock" (see warlock --help)`,
-			"list":              `unknown command "list" for "warlock" Did you mean this? ls (see`,
-			"list --json":       "Did you mean this? ls",
-			"unlock k":          "Did you mean this? release",
-			"--nonsense":        "--nonsense (see warlock --help)",
+			"list":              `unknown command "list" for "warlock"; did you mean: ls (see`,
+			"list --json":       "did you mean: ls",
+			"unlock k":          "did you mean: release",
+			"--nonsense":        "--nonsense: … (see warlock --help)",
 			"show":              "show takes a KEY",
 			"show a b":          "show takes a KEY",
 			"show k --nonsense": "--nonsense (see warlock show --help)",

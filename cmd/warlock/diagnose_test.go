@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -48,6 +50,8 @@ func TestCommonMistakes(t *testing.T) {
 				at(url, line).wait(exitUnavailable).reports("…" + says + "…")
 			}
 		}
+		at(server.Addr+","+server.Addr, "serve --listen 127.0.0.1:0").wait(exitUnavailable).
+			reports("…give one host…")
 		at(node.Addr, "run bar -- true").wait(0).prints("")
 		for _, url := range []string{
 			node.Addr + "?cluster=true", alone.Addr, sentinel.Addr + "?master=main",
@@ -72,6 +76,22 @@ func TestMistakesWhileWaiting(t *testing.T) {
 		c := beginAt(t, sourceAt(url), "wait k")
 		defer c.cancel()
 		awaitMessage(t, c, hint)
+	}
+}
+
+func TestTLSHintIsGivenOnce(t *testing.T) {
+	const timeout = "all sentinels are unreachable: %w"
+	for _, c := range []struct {
+		url string
+		err error
+	}{
+		{"redis://db", io.EOF},
+		{"redis://db", fmt.Errorf("%w: does the server require TLS?", io.EOF)},
+		{"rediss://db?master=main", fmt.Errorf(timeout, context.DeadlineExceeded)},
+	} {
+		if got := sourceAt(c.url).Explain(c.err); strings.Count(got.Error(), "TLS") != 1 {
+			t.Errorf("%s: %v", c.url, got)
+		}
 	}
 }
 

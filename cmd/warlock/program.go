@@ -15,7 +15,7 @@ import (
 
 const (
 	inShellForm = `"warlock run KEY -- sh -c 'COMMAND'"`
-	crlfCure    = "the script has Windows line endings (CRLF): convert it with dos2unix"
+	crlfCure    = "the script has CRLF line endings, which shells cannot read: use dos2unix"
 )
 
 // runProgram runs the command line args while set is held. It finds the program only now,

@@ -126,9 +126,6 @@ func (s *settings) breakLock(
 	return nil
 }
 
-// maxIDLen is the length in bytes at which warlock.Inspect truncates an ID.
-const maxIDLen = 4096
-
 // releaseAll releases the lock from each holder in status.
 func releaseAll(
 	cmd *cobra.Command, client redis.UniversalClient, status warlock.Status,
@@ -141,7 +138,7 @@ func releaseAll(
 		case err == nil:
 			fmt.Fprintf(cmd.OutOrStdout(), "%s: taken from %s\n",
 				sanitize(status.Key), holderName(h))
-		case errors.Is(err, warlock.ErrNotHeld) && len(h.ID) >= maxIDLen:
+		case errors.Is(err, warlock.ErrNotHeld) && len(h.ID) >= holder.MaxIDLen:
 			return fmt.Errorf("lock %s: the holder's ID is too long; delete the key with DEL: %w",
 				strconv.Quote(status.Key), err)
 		case errors.Is(err, warlock.ErrNotHeld):

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -17,11 +18,14 @@ func usageError(cmd *cobra.Command, args []string, err error) error {
 		cmd.Flags().SetInterspersed(false)
 		err = cmp.Or(cmd.ParseFlags(args), err)
 	}
-	unknown, ok := errors.AsType[*pflag.NotExistError](err)
-	if ok && unknown.GetSpecifiedName() == "tls" { // redis-cli has it
-		err = fmt.Errorf("%w: to reach Redis over TLS, use --redis rediss://HOST:PORT", err)
+	text := strings.Replace(oneLine(err), " Did you mean this?", "; did you mean:", 1)
+	switch unknown, ok := errors.AsType[*pflag.NotExistError](err); {
+	case ok && unknown.GetSpecifiedName() == "tls": // redis-cli has it
+		text += ": to reach Redis over TLS, use --redis rediss://HOST:PORT"
+	case ok && !cmd.HasParent():
+		text += ": a command's flags go after its name"
 	}
-	return fmt.Errorf("%s (see %s --help)", oneLine(err), cmd.CommandPath())
+	return fmt.Errorf("%s (see %s --help)", text, cmd.CommandPath())
 }
 
 // missingKeyError returns err, which reports a missing argument, with a hint if the user may

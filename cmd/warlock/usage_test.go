@@ -14,13 +14,13 @@ func TestUnknownFlagIsNamed(t *testing.T) {
 			"--cacert ca.pem --tls ls": tls,
 			"--tls show k":             tls,
 			"ls --tls":                 tls,
-			"--nonsense show k":        "unknown flag: --nonsense (see warlock --help)",
+			"--nonsense show k":        "unknown flag: --nonsense: … (see warlock --help)",
 			"-c show k":                "unknown shorthand flag: 'c'…",
-			"--try run k -- true":      "unknown flag: --try (see warlock --help)",
+			"--try run k -- true":      "unknown flag: --try: …after its name…",
 			"ls --try":                 "unknown flag: --try (see warlock ls --help)",
 			"--log nonsense --tls":     `unknown command "nonsense"…`,
 
-			"--json --redis redis://:pw@db ls": "unknown flag: --json (see warlock --help)",
+			"--json --redis redis://:pw@db ls": "unknown flag: --json: …after its name…",
 		} {
 			begin(t, s, line).wait(exitUsage).reports(says)
 		}

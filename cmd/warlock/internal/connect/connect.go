@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -57,7 +58,8 @@ func (s Source) Open() (redis.UniversalClient, error) {
 	}
 	client, err := a.client(redisLogin, sentinelLogin)
 	if err != nil {
-		return nil, invalidURL(err)
+		problem := urlProblem.FindString(strings.TrimPrefix(err.Error(), "redis: "))
+		return nil, fmt.Errorf("invalid Redis URL: %s", problem)
 	}
 	if a.watch != nil {
 		a.watch.attach(client)
@@ -65,9 +67,9 @@ func (s Source) Open() (redis.UniversalClient, error) {
 	return client, nil
 }
 
-func invalidURL(err error) error {
-	return fmt.Errorf("invalid Redis URL: %s", strings.TrimPrefix(err.Error(), "redis: "))
-}
+// urlProblem matches an error of go-redis's parsers up to where it quotes a value. After a typo,
+// as in /0&password=secret, any value may contain the password.
+var urlProblem = regexp.MustCompile(`^unexpected option: [a-z_, ]+$|^[^:]*`)
 
 // closeTimeout bounds Close.
 const closeTimeout = 10 * time.Millisecond
@@ -96,7 +98,7 @@ func (s Source) Name() string {
 func (s Source) address() (address, error) {
 	a, err := parse(cmp.Or(s.URL, s.Env("WARLOCK_REDIS"), s.Env("REDIS_URL"), defaultURL))
 	if err != nil {
-		return a, invalidURL(err)
+		return a, fmt.Errorf("invalid Redis URL: %w", err)
 	}
 	a.dial = s.Dial
 	return a, nil

@@ -30,9 +30,11 @@ func (s Source) Explain(err error) error {
 		return cmp.Or(explainSentinel(reply), err)
 	case isReply: // the rest of err is advice for Go programmers
 		return cmp.Or(s.explainReply(a, reply), err)
+	case strings.Contains(err.Error(), "TLS"): // the library or the dialer has given the hint
+		return err
 	case a.base.Scheme == "redis" && isHangUp(err):
 		return fmt.Errorf("%w (for a TLS port, use rediss://)", err)
-	case a.base.Scheme == "rediss" && errors.Is(err, ErrNoResponse):
+	case a.base.Scheme == "rediss" && isSilence(err):
 		return fmt.Errorf("%w (for a port without TLS, use redis://)", err)
 	}
 	return err
@@ -68,6 +70,8 @@ func (s Source) explainReply(a address, reply error) error {
 		return fmt.Errorf("%w (the user name begins or ends with a space)", reply)
 	case redis.HasErrorPrefix(reply, "MOVED") && !a.cluster:
 		return fmt.Errorf("%w (%s)", reply, clusterHint)
+	case redis.HasErrorPrefix(reply, "This instance has cluster support disabled"):
+		return fmt.Errorf("%w (give one host, without ?cluster=true)", reply)
 	case notOnSentinel.MatchString(reply.Error()):
 		return fmt.Errorf("%w (for Sentinels, add ?master=NAME to the URL)", reply)
 	}
@@ -77,6 +81,11 @@ func (s Source) explainReply(a address, reply error) error {
 // isHangUp reports whether the server closed the connection, as a TLS port does on plaintext.
 func isHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+}
+
+// isSilence reports whether the server did not reply, as a plain port does not to a handshake.
+func isSilence(err error) bool {
+	return errors.Is(err, ErrNoResponse) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // Check connects client, which s opened, to every master. It returns an error if client would see

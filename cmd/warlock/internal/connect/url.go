@@ -14,7 +14,7 @@ type login struct{ user, password string }
 
 // An address is a parsed Redis URL.
 type address struct {
-	base    url.URL // for go-redis's parsers; has no credentials, so their errors have none
+	base    url.URL // for go-redis's parsers, without the credentials
 	login   login
 	hosts   []string // as host:port; empty for a socket
 	master  string   // Sentinel master name, or "" without Sentinels

@@ -190,6 +190,10 @@ var badURLs = []struct{ url, want string }{
 	{"redis://:SECRET123@a,,b", syntax},
 	{"redis://:SECRET123@,b", syntax},
 	{"redis://:SECRET123@db/x", "invalid database number"},
+	{"redis://db/0&password=SECRET123", "invalid database number"},
+	{"redis://db/0/SECRET123", "invalid URL path"},
+	{"redis://db?dial_timeout=1s?password=SECRET123", "invalid dial_timeout duration"},
+	{"redis://db?SECRET123", "unexpected option"},
 	{"redis://:SECRET123@db?color=1", "unexpected option: color"},
 	{"redis://:SECRET123@db?skip_verify=true", "unexpected option: skip_verify"},
 	{"redis://:SECRET123@db?read_timeout=x", "invalid read_timeout duration"},
@@ -200,8 +204,8 @@ var badURLs = []struct{ url, want string }{
 	{"redis://:SECRET123@a?master=m&route_by_latency=true", "value is out of range"},
 	{"unix://", "empty unix socket path"},
 	{"unix://run/redis.sock", "expected an absolute path"},
-	{"unix://:SECRET123@/run/redis.sock?cluster=true", "scheme: unix"},
-	{"unix://:SECRET123@/run/redis.sock?master=m", "scheme: unix"},
+	{"unix://:SECRET123@/run/redis.sock?cluster=true", "invalid URL scheme"},
+	{"unix://:SECRET123@/run/redis.sock?master=m", "invalid URL scheme"},
 }
 
 func TestBadURLs(t *testing.T) {

@@ -26,6 +26,9 @@ const (
 	Data
 )
 
+// MaxIDLen is the length in bytes at which warlock.Inspect truncates an ID.
+const MaxIDLen = 4096
+
 const uuid = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
 
 var (

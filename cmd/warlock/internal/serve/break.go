@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 )
 
 const (
 	maxBreakBytes = 1 << 20          // size limit of a break request
-	maxIDLen      = 4096             // bytes at which warlock.Inspect truncates a value
 	breakTimeout  = 20 * time.Second // long, because each holder takes one Redis request
 
 	// csrfHeader carries the CSRF token. A cross-origin page cannot set it.
@@ -102,7 +102,7 @@ func (s *Server) releaseAll(
 			b.Unknown, b.Error = append(b.Unknown, ref), errorText(err)
 		case !listed && status.MoreHolders > 0:
 			b.Unknown, b.Error = append(b.Unknown, ref), "it has too many holders to check them all"
-		case len(h.ID) >= maxIDLen:
+		case len(h.ID) >= holder.MaxIDLen:
 			b.Unknown, b.Error = append(b.Unknown, ref), "the value is too long: delete it with DEL"
 		default:
 			b.NotHeld = append(b.NotHeld, ref)

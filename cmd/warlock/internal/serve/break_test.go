@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -86,7 +87,7 @@ func TestBreakOfAnyBytes(t *testing.T) {
 // A holder that Inspect truncates or omits is not reported as gone.
 func TestBreakBeyondWhatInspectReturns(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
-		long := strings.Repeat("x", maxIDLen)
+		long := strings.Repeat("x", holder.MaxIDLen)
 		on.Do("SET", "long", long+"x")
 		permits(t, on, "many", 1, "web-1/1")
 		first := holderID(t, on, "many")

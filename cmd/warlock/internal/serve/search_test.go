@@ -63,6 +63,7 @@ func testSearchResults(p *tab, on *redistest.Server) {
 		{"job:?42", "job:142|job:242"},
 		{"job:25[8-7]", "job:257|job:258"},
 		{"job:25[^0-8]", "job:259"},
+		{"job:[\U0001F600-\uFFEE]", ""},
 		{"a b:*", "a b:c"},
 		{"?q=[1", "get?q=[1]"},
 		{`*\?q=\[?[\]]`, "get?q=[1]"},

@@ -28,8 +28,9 @@ function searchForTerm(term) {
 // globToRegExp converts a Redis glob pattern. It matches characters, where Redis matches bytes.
 function globToRegExp(glob) {
 	const literal = (c) => `\\u{${c.codePointAt(0).toString(16)}}`;
+	const byCode = (a, b) => a.codePointAt(0) - b.codePointAt(0);
 	const member = (all, escaped, from, to) =>
-		from ? [from, to].sort().map(literal).join("-") : literal(escaped ?? all);
+		from ? [from, to].sort(byCode).map(literal).join("-") : literal(escaped ?? all);
 	const element = (all, not, members, escaped) => {
 		if (members !== undefined) {
 			return `[${not}${members.replace(/\\(.)|(.)-(.)|./gsu, member)}]`;
