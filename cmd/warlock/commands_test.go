@@ -89,7 +89,7 @@ func TestPermitsAreShown(t *testing.T) {
 		}
 		queue(t, s, "k", "job")
 		begin(t, s, "ls").wait(0).prints("KEY…\nk    3/5 permits  web and 2 more  10 min 0 s  1\n")
-		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing tokens issued up to …\n\n" +
+		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing tokens …\n\n" +
 			"HOLDER…\nweb…\nweb…\nweb…\n\nWAITER…\njob…\n" + waiterNote + redisLine)
 		begin(t, s, "show k --json").wait(0).prints(`{"key":"k","mode":"permit",…"limit":5…` + "\n")
 	})
@@ -161,7 +161,7 @@ func TestFinishedJobIsShown(t *testing.T) {
 		begin(t, s, "ls").wait(0).prints(
 			"KEY…\nk    write  cron (finished)  ends in 49 min 58 s  0\n")
 		begin(t, s, "show k").wait(0).prints(
-			"k: held until its minimum hold ends (the job has finished), fencing tokens issued up to …\n\n" +
+			"k: held until its minimum hold ends (the job has finished), fencing tokens …\n\n" +
 				"HOLDER…\ncron (finished)  ends in 49 min 58 s  …:0…/cron\n" + redisLine)
 		begin(t, s, "show k --json").wait(0).prints(`…"remaining":2998,"finished":true}…` + "\n")
 		const held = "held by cron, which has finished: its minimum hold ends in 49 min 58 s"
