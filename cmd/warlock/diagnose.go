@@ -29,7 +29,7 @@ func (s *settings) withChecks(run runFunc) runFunc {
 		if cause := context.Cause(ctx); errors.As(cause, new(*connect.CertificateError)) {
 			return &exit{status: exitUnavailable, err: cause}
 		}
-		if e, ok := errors.AsType[*exit](err); ok && e.status == exitUnavailable {
+		if e, ok := errors.AsType[*exit](err); ok && e.status == exitUnavailable && e.err != nil {
 			e.err = s.source.Explain(e.err)
 		}
 		return err

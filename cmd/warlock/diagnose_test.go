@@ -80,7 +80,7 @@ func TestMistakesWhileWaiting(t *testing.T) {
 }
 
 func TestTLSHintIsGivenOnce(t *testing.T) {
-	const timeout = "all sentinels are unreachable: %w"
+	const timeout = "redis: all sentinels are unreachable: %w"
 	for _, c := range []struct {
 		url string
 		err error

@@ -307,6 +307,19 @@ func TestUnconfirmedReleaseWithMinHold(t *testing.T) {
 	})
 }
 
+// The command's status is passed on silently, even if warlock has a meaning for it.
+func TestEveryStatusIsPassedOn(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		for _, status := range []int{
+			exitNo, exitUsage, exitUnavailable, exitLost, exitOutput, exitTimeout, exitNotFound,
+		} {
+			c := begin(t, s, "run k -- sleep")
+			c.finish <- job.Outcome{Status: status}
+			c.wait(status).prints("")
+		}
+	})
+}
+
 func TestFlagsOfFlock(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for line, cure := range map[string]string{

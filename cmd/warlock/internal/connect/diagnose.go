@@ -25,8 +25,9 @@ const clusterHint = "the server is one node of a Cluster: add ?cluster=true to t
 func (s Source) Explain(err error) error {
 	a, _ := s.address() // Open has reported any error
 	reply, isReply := errors.AsType[redis.Error](err)
+	fromSentinels := strings.Contains(err.Error(), "redis: all sentinels")
 	switch {
-	case isReply && strings.Contains(err.Error(), "redis: all sentinels"):
+	case isReply && fromSentinels:
 		return cmp.Or(explainSentinel(reply), err)
 	case isReply: // the rest of err is advice for Go programmers
 		return cmp.Or(s.explainReply(a, reply), err)
@@ -34,7 +35,8 @@ func (s Source) Explain(err error) error {
 		return err
 	case a.base.Scheme == "redis" && isHangUp(err):
 		return fmt.Errorf("%w (for a TLS port, use rediss://)", err)
-	case a.base.Scheme == "rediss" && isSilence(err):
+	case a.base.Scheme == "rediss" && errors.Is(err, ErrNoResponse),
+		a.base.Scheme == "rediss" && fromSentinels && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w (for a port without TLS, use redis://)", err)
 	}
 	return err
@@ -81,11 +83,6 @@ func (s Source) explainReply(a address, reply error) error {
 // isHangUp reports whether the server closed the connection, as a TLS port does on plaintext.
 func isHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
-}
-
-// isSilence reports whether the server did not reply, as a plain port does not to a handshake.
-func isSilence(err error) bool {
-	return errors.Is(err, ErrNoResponse) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // Check connects client, which s opened, to every master. It returns an error if client would see

@@ -53,8 +53,9 @@ func parse(text string) (a address, err error) {
 	if err != nil {
 		return a, errSyntax
 	}
-	query := u.Query()
-	if query.Has("username") || query.Has("password") { // go-redis would accept and ignore them
+	// go-redis would ignore these options, and after a typo errors would show the password.
+	query, err := url.ParseQuery(u.RawQuery)
+	if err != nil || query.Has("username") || strings.Contains(rest, "password=") {
 		return a, errSyntax
 	}
 	a.login.user = u.User.Username()
