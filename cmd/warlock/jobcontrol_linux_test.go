@@ -48,10 +48,18 @@ func (sh shell) foreground() {
 	sh.t.Helper()
 	sh.types("fg\n")
 	sh.shows("$RUN")
-	redistest.Eventually(sh.t, func() bool {
-		group, err := unix.IoctlGetInt(int(sh.keys.Fd()), unix.TIOCGPGRP)
-		return err == nil && group != sh.Cmd.Process.Pid
-	}, "the job has the terminal")
+	hasTerminal := func() bool { return sh.foregroundGroup() != sh.Cmd.Process.Pid }
+	redistest.Eventually(sh.t, hasTerminal, "the job has the terminal")
+}
+
+// foregroundGroup returns the process group that has the terminal.
+func (sh shell) foregroundGroup() int {
+	sh.t.Helper()
+	group, err := unix.IoctlGetInt(int(sh.keys.Fd()), unix.TIOCGPGRP)
+	if err != nil {
+		sh.t.Fatal(err)
+	}
+	return group
 }
 
 // wantStatus waits for the prompt, and checks the exit status of the last job.
@@ -142,6 +150,21 @@ var scenarios = map[string]func(sh shell){
 		}
 		sh.shows("go\r\n")
 		sh.wantCatReads()
+	},
+	"interrupt after a leftover has read": func(sh shell) {
+		sh.types("mkfifo gate; $RUN sh -c 'timeout 1000 sleep 1000 & cat gate $GO - </dev/tty &'\n")
+		sh.shows("until these processes exit")
+		own := sh.foregroundGroup()
+		if err := os.WriteFile(sh.Cmd.Dir+"/gate", nil, 0); err != nil {
+			sh.t.Fatal(err)
+		}
+		sh.types("hello\n")
+		sh.shows("hello\r\n")
+		sh.types(controlD)
+		isBack := func() bool { return sh.foregroundGroup() == own }
+		redistest.Eventually(sh.t, isBack, "warlock takes the terminal back")
+		sh.types(controlC)
+		sh.wantStatus(130)
 	},
 	"modes are restored": func(sh shell) {
 		sh.types("$RUN sh -c 'stty raw; kill -9 $$'; echo status=$?; stty -a\n")

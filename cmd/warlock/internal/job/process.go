@@ -80,7 +80,7 @@ func (j *job) reap() {
 // anyChild makes wait4(2) wait for any child.
 const anyChild = -1
 
-// reaping is held by whoever reaps this process's children: Run, or else ReapOrphans.
+// reaping is held during Run, so that ReapOrphans cannot take the exit status of its children.
 var reaping sync.Mutex
 
 // isInit reports whether this is PID 1, such as the first process in a container.
