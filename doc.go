@@ -14,6 +14,8 @@
 //   - [Mutex.TryLock] does not wait.
 //   - [Mutex.LockContext] limits the wait, and returns errors.
 //   - [Mutex.Do] runs a function, and cancels its context if the lock is lost.
+//     With [WhileHeld], nothing else cancels it.
+//   - [Mutex.WithMaxWait] limits the wait of one call, but not its work.
 //
 // An [RWMutex] admits many readers or one writer, and a [Semaphore] up to n
 // holders. The functions [Do] and [Acquire] are for callers that choose the TTL or

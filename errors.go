@@ -16,15 +16,16 @@ import (
 // details such as the key, and wrap any context or go-redis error.
 var (
 	// ErrNotAcquired means that the lock was busy: in [TryAcquire], on every
-	// attempt of [WithRetry], or until [WithMaxWait] timed out. If the call
-	// found a holder, the error also wraps a [BusyError].
+	// attempt of [WithRetry], or until [WithMaxWait] or the context's deadline
+	// ended the wait. A canceled call does not report it. If the call found a
+	// holder, the error also wraps a [BusyError].
 	ErrNotAcquired = lock.ErrNotAcquired
 
 	// ErrUnavailable means that the last request to Redis failed with a
 	// transient error or got no reply, so the lock may or may not be free. If a
 	// wait ends during an outage, its error matches ErrUnavailable as well as the
 	// context's error, so test for ErrUnavailable first. It replaces
-	// ErrNotAcquired if WithRetry or WithMaxWait reaches its limit in an outage.
+	// ErrNotAcquired if a wait reaches any limit in an outage.
 	// A canceled call reports it only if Redis is known to have failed.
 	ErrUnavailable = lock.ErrUnavailable
 
@@ -35,14 +36,17 @@ var (
 	// report the last known holder instead.
 	ErrNotDurable = lock.ErrNotDurable
 
-	// ErrBadKey means that a key, or an ID passed to a [Keyed], is invalid.
+	// ErrBadKey means that a key is empty, is longer than 128 KiB, or is the name of one
+	// of warlock's own keys, such as "{a}:warlock:fence". Only the last two can be true
+	// of the prefix and an ID of a [Keyed].
 	ErrBadKey = lock.ErrBadKey
 
 	// ErrNotHeld means that the lock is not held by this Mutex, Lock or lease ID.
 	ErrNotHeld = lock.ErrNotHeld
 
 	// ErrLeaseLost means that the lease ended before the lock was unlocked: it
-	// expired, or its key was deleted or overwritten.
+	// expired, or its key was deleted or overwritten. It says nothing about the work
+	// under the lock, which may have been done in full, in part or not at all.
 	ErrLeaseLost = lock.ErrLeaseLost
 )
 

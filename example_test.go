@@ -225,6 +225,70 @@ func ExampleMutex_Do() {
 }
 
 // The error says whether the lock is busy or Redis is down.
+// A shutdown ends the wait for the next order, but not the work on this one.
+func ExampleWhileHeld() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	orders := warlock.NewKeyed(client, "lock:order:", 10*time.Second)
+	ctx, shutDown := context.WithCancel(context.Background()) // or signal.NotifyContext
+	defer shutDown()
+
+	for _, id := range []string{"1", "2"} {
+		err := orders.Do(ctx, id, func(ctx context.Context) error {
+			ctx = warlock.WhileHeld(ctx)
+			shutDown() // the signal arrives in the middle of the work
+			return client.Set(ctx, "order:"+id, "shipped", 0).Err()
+		})
+		fmt.Println("order", id, "error:", err)
+	}
+	// Output:
+	// order 1 error: <nil>
+	// order 2 error: warlock: lock "lock:order:2": context canceled
+}
+
+// A request tries both accounts once, while a worker would wait as long as it takes.
+func ExampleKeyed_WithMaxWait() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	accounts := warlock.NewKeyed(client, "lock:account:", 10*time.Second)
+	transfer := func(context.Context) error { return nil }
+
+	accounts.Lock("bob") // a worker
+	defer accounts.Unlock("bob")
+
+	err = accounts.WithMaxWait(0).DoAll(context.Background(), []string{"alice", "bob"}, transfer)
+	fmt.Println("busy:", errors.Is(err, warlock.ErrNotAcquired))
+	// Output: busy: true
+}
+
+func ExampleMutex_WithMaxWait() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	mu := warlock.NewMutex(client, "lock:report", 10*time.Second)
+
+	mu.Lock() // another goroutine
+	defer mu.Unlock()
+
+	err = mu.WithMaxWait(250 * time.Millisecond).LockContext(context.Background())
+	fmt.Println("busy:", errors.Is(err, warlock.ErrNotAcquired))
+	// Output: busy: true
+}
+
 func ExampleMutex_LockContext() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {

@@ -26,25 +26,25 @@ import (
 // script may serve many locks; a [redis.Hook] sees both. Renewals of locks that
 // were acquired together are spread over time, and need no goroutine per lock.
 //
-// An ID must not be empty. With the prefix it may have 128 KiB, and any braces in it
-// must leave the key with a usable hash tag. Given an invalid ID, methods that return
-// an error return [ErrBadKey], and the others panic with it.
+// An ID may be any string of bytes, on a Cluster too. [ErrBadKey] lists the two
+// exceptions. Methods that return an error return it, and the others panic with it.
 type Keyed struct {
-	table keyed.Table
+	_       noCopy
+	table   *keyed.Table
+	maxWait lock.MaxWait
 }
 
 // NewKeyed returns a Keyed whose keys begin with prefix. The ttl and the options
 // apply to each lock; see [NewMutex]. A prefix with a hash tag, such as
 // "lock:{orders}:", puts all the locks on one node of a Cluster.
 //
-// NewKeyed panics if client or ttl is invalid for NewMutex, if prefix is empty,
-// or if its braces leave no key with a usable hash tag.
+// NewKeyed panics if client or ttl is invalid for NewMutex, or if prefix is empty
+// or too long.
 func NewKeyed(
 	client redis.UniversalClient, prefix string, ttl time.Duration, opts ...Option,
 ) *Keyed {
-	k := new(Keyed)
-	k.table.Init(client, prefix, ttl, newOptions(opts))
-	return k
+	o := newOptions(opts)
+	return &Keyed{table: keyed.New(client, prefix, ttl, o), maxWait: o.MaxWait}
 }
 
 // NewQuorumKeyed returns a Keyed whose locks are held on a majority of
@@ -53,9 +53,15 @@ func NewKeyed(
 func NewQuorumKeyed(
 	clients []redis.UniversalClient, prefix string, ttl time.Duration, opts ...Option,
 ) *Keyed {
-	k := new(Keyed)
-	k.table.InitQuorum(servers(clients), prefix, ttl, newOptions(opts))
-	return k
+	o := newOptions(opts)
+	return &Keyed{table: keyed.NewQuorum(servers(clients), prefix, ttl, o), maxWait: o.MaxWait}
+}
+
+// WithMaxWait returns the same locks with another limit on the wait, so that requests
+// and workers can share one Keyed. See [Mutex.WithMaxWait]. With a d of 0, [Keyed.DoAll]
+// and [Keyed.LockAll] try all their IDs once.
+func (k *Keyed) WithMaxWait(d time.Duration) *Keyed {
+	return &Keyed{table: k.table, maxWait: lock.NewMaxWait(d)}
 }
 
 // Lock locks id. See [Mutex.Lock].
@@ -64,16 +70,16 @@ func (k *Keyed) Lock(id string) { k.table.Lock(id, lock.Write) }
 // LockContext locks id, or returns an error, after which the caller must not
 // unlock id. See [Mutex.LockContext].
 func (k *Keyed) LockContext(ctx context.Context, id string) error {
-	return k.table.LockContext(ctx, id, lock.Write)
+	return k.table.LockContext(ctx, id, lock.Write, k.maxWait)
 }
 
 // TryLock tries to lock id. Call Unlock only if it returned true. See
 // [Mutex.TryLock].
-func (k *Keyed) TryLock(id string) bool { return k.table.TryLock(id, lock.Write) }
+func (k *Keyed) TryLock(id string) bool { return k.table.TryLock(id, lock.Write, k.maxWait) }
 
 // TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
 func (k *Keyed) TryLockContext(ctx context.Context, id string) (bool, error) {
-	return k.table.TryLockContext(ctx, id, lock.Write)
+	return k.table.TryLockContext(ctx, id, lock.Write, k.maxWait)
 }
 
 // Unlock unlocks id. It panics if id is not locked. See [Mutex.Unlock].
@@ -86,7 +92,7 @@ func (k *Keyed) UnlockContext(ctx context.Context, id string) error {
 
 // Do calls fn with id locked. See [Mutex.Do].
 func (k *Keyed) Do(ctx context.Context, id string, fn func(context.Context) error) error {
-	return k.table.Do(ctx, id, lock.Write, fn)
+	return k.table.Do(ctx, id, lock.Write, k.maxWait, fn)
 }
 
 // TryDo is like Do but does not wait for the lock, and reports whether fn ran.
@@ -94,12 +100,12 @@ func (k *Keyed) Do(ctx context.Context, id string, fn func(context.Context) erro
 func (k *Keyed) TryDo(
 	ctx context.Context, id string, fn func(context.Context) error,
 ) (bool, error) {
-	return k.table.TryDo(ctx, id, lock.Write, fn)
+	return k.table.TryDo(ctx, id, lock.Write, k.maxWait, fn)
 }
 
 // RDo calls fn with id locked for reading. See [RWMutex.RDo].
 func (k *Keyed) RDo(ctx context.Context, id string, fn func(context.Context) error) error {
-	return k.table.Do(ctx, id, lock.Read, fn)
+	return k.table.Do(ctx, id, lock.Read, k.maxWait, fn)
 }
 
 // DoAll locks ids as [Keyed.LockAll] does, calls fn, and unlocks them. The
@@ -109,7 +115,7 @@ func (k *Keyed) RDo(ctx context.Context, id string, fn func(context.Context) err
 //
 // fn must hold all of ids when it returns, or DoAll may unlock their next holders.
 func (k *Keyed) DoAll(ctx context.Context, ids []string, fn func(context.Context) error) error {
-	return k.table.DoAll(ctx, ids, fn)
+	return k.table.DoAll(ctx, ids, k.maxWait, fn)
 }
 
 // Lease returns the lease on id, or nil if id is not locked. See [Mutex.Lease].
@@ -126,17 +132,17 @@ func (k *Keyed) RLock(id string) { k.table.Lock(id, lock.Read) }
 // RLockContext locks id for reading, or returns an error, after which the caller
 // must not unlock id. See [RWMutex.RLockContext].
 func (k *Keyed) RLockContext(ctx context.Context, id string) error {
-	return k.table.LockContext(ctx, id, lock.Read)
+	return k.table.LockContext(ctx, id, lock.Read, k.maxWait)
 }
 
 // TryRLock tries to lock id for reading. Call RUnlock only if it returned true.
 // See [RWMutex.TryRLock].
-func (k *Keyed) TryRLock(id string) bool { return k.table.TryLock(id, lock.Read) }
+func (k *Keyed) TryRLock(id string) bool { return k.table.TryLock(id, lock.Read, k.maxWait) }
 
 // TryRLockContext is like TryRLock but returns errors. See
 // [Mutex.TryLockContext].
 func (k *Keyed) TryRLockContext(ctx context.Context, id string) (bool, error) {
-	return k.table.TryLockContext(ctx, id, lock.Read)
+	return k.table.TryLockContext(ctx, id, lock.Read, k.maxWait)
 }
 
 // RUnlock undoes a single RLock of id. It panics if id is not locked for

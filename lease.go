@@ -25,6 +25,18 @@ func (l *Lease) hold() *lock.Hold {
 // LeaseFrom never returns the lease of a goroutine that locked later.
 func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx)) }
 
+// WhileHeld returns a context for work that should stop only if its lock is lost. Call
+// it with the context that Do, TryDo, RDo or DoAll passes to its function, or one derived
+// from it. The result has the same values, but ignores the caller's cancellation and
+// deadline. So a shutdown ends the wait for a lock, and lets work that has begun finish.
+//
+// It is canceled when the function returns, or when a lease of that call is lost. After
+// a loss, its [context.Cause] is [ErrLeaseLost]. If the call was made under another lock's
+// context, it also ends with that hold.
+//
+// Outside any lock, WhileHeld returns ctx.
+func WhileHeld(ctx context.Context) context.Context { return lock.WhileHeld(ctx) }
+
 // ID returns the lease ID, which for an exclusive lock is the value of its key
 // in Redis. Any process can pass it to [Release] or [Extend].
 //

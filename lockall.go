@@ -22,5 +22,5 @@ import "context"
 // none of the IDs, and unlock is nil. It returns within a second after ctx is
 // done, and finishes releasing in the background if Redis has not replied.
 func (k *Keyed) LockAll(ctx context.Context, ids ...string) (unlock func(), err error) {
-	return k.table.LockAll(ctx, ids...)
+	return k.table.LockAll(ctx, ids, k.maxWait)
 }

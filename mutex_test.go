@@ -135,11 +135,11 @@ func TestMisuse(t *testing.T) {
 
 		rw := warlock.NewRWMutex(s.Client(), key, ttl)
 		rw.RLock()
-		locktest.Contains(t, locktest.PanicText(rw.Unlock), "unlocked mutex", key)
+		locktest.Contains(t, locktest.PanicText(rw.Unlock), "use RUnlock", key)
 		rw.RUnlock()
 
 		rw.Lock()
-		locktest.Contains(t, locktest.PanicText(rw.RUnlock), "not read-locked", key)
+		locktest.Contains(t, locktest.PanicText(rw.RUnlock), "use Unlock", key)
 		rw.Unlock()
 	})
 }

@@ -40,7 +40,9 @@ import (
 // before” the return of RLock, and the matching RUnlock “synchronizes before”
 // the return of the n+1'th call to Lock, as with sync.RWMutex.
 type RWMutex struct {
-	lock lock.Lock
+	_       noCopy
+	lock    *lock.Lock
+	maxWait lock.MaxWait
 }
 
 // NewRWMutex returns an unlocked RWMutex. It takes the same arguments and panics
@@ -48,9 +50,14 @@ type RWMutex struct {
 func NewRWMutex(
 	client redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
 ) *RWMutex {
-	rw := new(RWMutex)
-	rw.lock.Init(client, key, ttl, newOptions(opts))
-	return rw
+	o := newOptions(opts)
+	return &RWMutex{lock: lock.New(client, key, ttl, o), maxWait: o.MaxWait}
+}
+
+// WithMaxWait returns the same lock with another limit on the wait. See
+// [Mutex.WithMaxWait].
+func (rw *RWMutex) WithMaxWait(d time.Duration) *RWMutex {
+	return &RWMutex{lock: rw.lock, maxWait: lock.NewMaxWait(d)}
 }
 
 // Lock locks rw for writing. See [Mutex.Lock].
@@ -59,16 +66,16 @@ func (rw *RWMutex) Lock() { rw.lock.Lock(lock.Write) }
 // LockContext locks rw for writing, or returns an error, after which the caller
 // must not unlock rw. See [Mutex.LockContext].
 func (rw *RWMutex) LockContext(ctx context.Context) error {
-	return rw.lock.LockContext(ctx, lock.Write)
+	return rw.lock.LockContext(ctx, lock.Write, rw.maxWait)
 }
 
 // TryLock tries to lock rw for writing. Call Unlock only if it returned true.
 // See [Mutex.TryLock].
-func (rw *RWMutex) TryLock() bool { return rw.lock.TryLock(lock.Write) }
+func (rw *RWMutex) TryLock() bool { return rw.lock.TryLock(lock.Write, rw.maxWait) }
 
 // TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
 func (rw *RWMutex) TryLockContext(ctx context.Context) (bool, error) {
-	return rw.lock.TryLockContext(ctx, lock.Write)
+	return rw.lock.TryLockContext(ctx, lock.Write, rw.maxWait)
 }
 
 // Unlock unlocks rw for writing. It panics if rw is not locked for writing. See
@@ -82,20 +89,20 @@ func (rw *RWMutex) UnlockContext(ctx context.Context) error {
 
 // Do calls fn with rw locked for writing. See [Mutex.Do].
 func (rw *RWMutex) Do(ctx context.Context, fn func(context.Context) error) error {
-	return rw.lock.Do(ctx, lock.Write, fn)
+	return rw.lock.Do(ctx, lock.Write, rw.maxWait, fn)
 }
 
 // TryDo is like Do but does not wait for the lock, and reports whether fn ran.
 // See [Mutex.TryDo].
 func (rw *RWMutex) TryDo(ctx context.Context, fn func(context.Context) error) (bool, error) {
-	return rw.lock.TryDo(ctx, lock.Write, fn)
+	return rw.lock.TryDo(ctx, lock.Write, rw.maxWait, fn)
 }
 
 // RDo calls fn with rw locked for reading, under the lease that all readers of
 // rw share. See [Mutex.Do]. If fn unlocks rw and locks it again, its context is
 // canceled only if that lease has ended.
 func (rw *RWMutex) RDo(ctx context.Context, fn func(context.Context) error) error {
-	return rw.lock.Do(ctx, lock.Read, fn)
+	return rw.lock.Do(ctx, lock.Read, rw.maxWait, fn)
 }
 
 // Yield releases the lock if it is unlocked but retained. See [Mutex.Yield].
@@ -112,18 +119,18 @@ func (rw *RWMutex) RLock() { rw.lock.Lock(lock.Read) }
 // [Mutex.LockContext] does. Do not call RUnlock after an error, because that
 // would release another reader's lock.
 func (rw *RWMutex) RLockContext(ctx context.Context) error {
-	return rw.lock.LockContext(ctx, lock.Read)
+	return rw.lock.LockContext(ctx, lock.Read, rw.maxWait)
 }
 
 // TryRLock tries to lock rw for reading and reports whether it succeeded. It
 // fails if a writer holds or is waiting for the lock, and on any error. Call
 // RUnlock only if it returned true.
-func (rw *RWMutex) TryRLock() bool { return rw.lock.TryLock(lock.Read) }
+func (rw *RWMutex) TryRLock() bool { return rw.lock.TryLock(lock.Read, rw.maxWait) }
 
 // TryRLockContext is like TryRLock but returns errors. See
 // [Mutex.TryLockContext].
 func (rw *RWMutex) TryRLockContext(ctx context.Context) (bool, error) {
-	return rw.lock.TryLockContext(ctx, lock.Read)
+	return rw.lock.TryLockContext(ctx, lock.Read, rw.maxWait)
 }
 
 // RUnlock undoes a single RLock call. It panics if rw is not locked for reading.

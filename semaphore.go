@@ -52,6 +52,12 @@ func NewSemaphore(
 	return s
 }
 
+// WithMaxWait returns the same semaphore with another limit on the wait. See
+// [Mutex.WithMaxWait].
+func (s *Semaphore) WithMaxWait(d time.Duration) *Semaphore {
+	return &Semaphore{semaphore: s.semaphore.WithMaxWait(lock.NewMaxWait(d))}
+}
+
 // Acquire takes a permit. It waits and returns errors as [Mutex.LockContext]
 // does. Do not call Release after an error, because that would release another
 // goroutine's permit.

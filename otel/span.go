@@ -56,10 +56,10 @@ func errorType(err error) string {
 	switch {
 	case errors.Is(err, warlock.ErrUnavailable):
 		return "unavailable"
+	case errors.Is(err, context.DeadlineExceeded): // may also match ErrNotAcquired
+		return "deadline_exceeded"
 	case errors.Is(err, warlock.ErrNotAcquired):
 		return "not_acquired"
-	case errors.Is(err, context.DeadlineExceeded):
-		return "deadline_exceeded"
 	case errors.Is(err, context.Canceled):
 		return "canceled"
 	}

@@ -129,6 +129,10 @@ func (r *Redis) syncServerTime() {
 
 // waitIdle waits until the locks have finished the work that is due.
 func (r *Redis) waitIdle() {
+	timeout := stallTimeout
+	if r.network.current() == frozen {
+		timeout = frozenStallTimeout
+	}
 	for range maxRounds {
 		r.handoffs.wait(r.server.Mini, &r.waiters)
 		r.timers.each(func(t *timer) {
@@ -136,7 +140,7 @@ func (r *Redis) waitIdle() {
 				t.taskDone = r.work.begin()
 			}
 		})
-		if !r.work.wait() {
+		if !r.work.wait(timeout) {
 			return
 		}
 	}

@@ -26,8 +26,8 @@
 //
 //   - [Redis.Steal] and [Redis.Expire] remove the lease on the server. The holder
 //     notices at its next renewal, within a third of the TTL.
-//   - [Redis.Down] makes renewals fail. The holder ends its lease shortly before
-//     the TTL elapses.
+//   - [Redis.Down] makes requests fail, and [Redis.Freeze] makes them hang. The
+//     holder ends its lease shortly before the TTL elapses.
 //   - If the lock uses [warlock.WithoutRenewal], call [Redis.Advance] with the
 //     TTL.
 //

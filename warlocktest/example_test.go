@@ -206,6 +206,18 @@ func ExampleRedis_Down() {
 }
 
 // A holder survives an outage that is shorter than its TTL.
+func ExampleRedis_Freeze() {
+	t := new(fakeT) // stands in for *testing.T
+	defer t.end()
+	r := warlocktest.Start(t)
+	mu := warlock.NewMutex(r.Client(), "lock:refresh", 10*time.Second, warlock.WithClock(r.Clock()))
+
+	r.Freeze()
+	_, err := mu.WithMaxWait(250 * time.Millisecond).TryLockContext(context.Background())
+	fmt.Println("unavailable:", errors.Is(err, warlock.ErrUnavailable))
+	// Output: unavailable: true
+}
+
 func ExampleRedis_Up() {
 	t := new(fakeT) // stands in for *testing.T
 	defer t.end()

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
+
+	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // handoffs detects grants whose notification has not yet reached the waiter. If
@@ -22,11 +24,11 @@ func (h *handoffs) wait(server *miniredis.Miniredis, w *waiters) {
 	defer h.mu.Unlock()
 	for key, ids := range h.queued {
 		writer, _ := server.Get(key) // a missing key has no holder
-		readers, _ := server.ZMembers(companion(key, readersSuffix))
+		readers, _ := server.ZMembers(protocol.Companion(key, readersSuffix))
 		holds := func(id string) bool { return id == writer || slices.Contains(readers, id) }
 		if slices.ContainsFunc(ids, holds) {
 			// Count all that left the queue: a reader may already have unlocked again.
-			queue, _ := server.ZMembers(companion(key, ":queue"))
+			queue, _ := server.ZMembers(protocol.Companion(key, ":queue"))
 			left := slices.DeleteFunc(ids, func(id string) bool {
 				return slices.Contains(queue, id)
 			})
@@ -35,7 +37,7 @@ func (h *handoffs) wait(server *miniredis.Miniredis, w *waiters) {
 	}
 	h.queued = make(map[string][]string)
 	for _, key := range w.resetEnded() {
-		h.queued[key], _ = server.ZMembers(companion(key, ":queue"))
+		h.queued[key], _ = server.ZMembers(protocol.Companion(key, ":queue"))
 	}
 }
 

@@ -37,12 +37,14 @@ type network struct {
 	mu    sync.Mutex // guards the following
 	state state
 	conns map[*conn]struct{} // open connections
+	held  []func()           // what happens to connections once the state is no longer frozen
 }
 
 type state int
 
 const (
 	up     state = iota // data is delivered
+	frozen              // data is held back
 	down                // sending data breaks the connection
 	closed              // like down, and dialing fails too
 )
@@ -78,37 +80,52 @@ func (n *network) add(c *conn) bool {
 	return n.state != closed
 }
 
-// set changes the state. Any state but up breaks the connections that are waiting
-// for a reply.
+// set changes the state. down and closed break the connections that are waiting for a reply.
 func (n *network) set(s state) {
+	n.before() // for the requests that are held
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.state = s
-	if s == up {
+	if s == frozen {
 		return
 	}
+	for _, event := range n.held {
+		event()
+	}
+	n.held = nil
 	for c := range n.conns {
-		if c.reads.Load() > 0 {
+		if s != up && c.reads.Load() > 0 {
 			c.disconnect()
 		}
 	}
 }
 
-func (n *network) isUp() bool {
+func (n *network) current() state {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state == up
+	return n.state
 }
 
-// deliver delivers p to one end of c, or breaks c if the network is not up.
-func (n *network) deliver(c *conn, to *bubble.Conn, p []byte) {
+// pass calls event with mu held: now, or in order with the others after a freeze.
+func (n *network) pass(event func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.state == up {
-		to.Deliver(p)
+	if n.state == frozen {
+		n.held = append(n.held, event)
 	} else {
-		c.disconnect()
+		event()
 	}
+}
+
+// deliver delivers p to one end of c, or breaks c if the network is down.
+func (n *network) deliver(c *conn, to *bubble.Conn, p []byte) {
+	n.pass(func() {
+		if n.state == up {
+			to.Deliver(p)
+		} else {
+			c.disconnect()
+		}
+	})
 }
 
 func (n *network) forget(c *conn) {
@@ -137,7 +154,7 @@ type conn struct {
 func (c *conn) Read(p []byte) (int, error) {
 	c.reads.Add(1)
 	defer c.reads.Add(-1)
-	if !c.network.isUp() { // a subscriber only reads, so it would block forever
+	if c.network.current() >= down { // a subscriber only reads, so it would block forever
 		c.disconnect()
 	}
 	return c.Conn.Read(p)
@@ -159,7 +176,7 @@ func (r requests) Carry(p []byte) {
 }
 
 func (r requests) Closed() {
-	r.conn.serverEnd.End(io.EOF)
+	r.conn.network.pass(func() { r.conn.serverEnd.End(io.EOF) })
 	r.conn.network.forget(r.conn)
 }
 

@@ -1,6 +1,7 @@
 package warlocktest_test
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -63,4 +64,60 @@ func TestUnlockInAnOutageTakesASecond(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A frozen server makes a try wait for its whole limit. Afterwards it runs the late request,
+// whose lock is released.
+func TestFreezeMakesATryWait(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		const limit, cleanup = 250 * time.Millisecond, 100 * time.Millisecond
+		m := warlock.NewMutex(r.Client(), key, ttl)
+		m.Lock()
+		m.Unlock()
+		r.Freeze()
+		start := time.Now()
+		_, err := m.WithMaxWait(limit).TryLockContext(t.Context())
+		if took := time.Since(start); !errors.Is(err, warlock.ErrUnavailable) || took != limit+cleanup {
+			t.Errorf("TryLockContext returned %v after %v", err, took)
+		}
+		r.Up()
+		r.Advance(0)
+		r.Hold(key)
+	})
+}
+
+// Requests are answered after a freeze, and fail if an outage follows it.
+func TestFreezeEnds(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		client := r.Client()
+		for want, end := range map[bool]func(){true: r.Up, false: r.Down} {
+			r.Freeze()
+			done := make(chan error, 1)
+			go func() { done <- client.Ping(t.Context()).Err() }()
+			if r.Advance(time.Second); len(done) > 0 {
+				t.Fatalf("a frozen server has answered: %v", <-done)
+			}
+			end()
+			if r.Advance(time.Second); len(done) == 0 || (<-done == nil) != want {
+				t.Errorf("the request did not end, or its success is not %v", want)
+			}
+		}
+	})
+}
+
+// On the fake clock, a lease expires during a freeze.
+func TestFreezeEndsALease(t *testing.T) {
+	r := warlocktest.Start(t)
+	m := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()),
+		warlock.WithLogger(slog.New(slog.DiscardHandler)))
+	err := m.Do(t.Context(), func(ctx context.Context) error {
+		r.Freeze()
+		defer r.Up()
+		r.Advance(ttl)
+		<-ctx.Done()
+		return nil
+	})
+	if !errors.Is(err, warlock.ErrLeaseLost) {
+		t.Errorf("got %v, want ErrLeaseLost", err)
+	}
 }

@@ -1,7 +1,6 @@
 package warlocktest
 
 import (
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock/internal/bubble"
+	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // Redis is an in-process Redis server that stops when the test ends. Call its
@@ -144,7 +144,7 @@ func (r *Redis) Steal(key string) {
 func (r *Redis) Expire(key string) {
 	// Delete the reader set first: the lock stays held until the key is deleted too.
 	// In the other order, a new reader could lose its lease.
-	r.server.Mini.Del(companion(key, readersSuffix))
+	r.server.Mini.Del(protocol.Companion(key, readersSuffix))
 	r.server.Mini.Del(key)
 }
 
@@ -156,7 +156,15 @@ func (r *Redis) Expire(key string) {
 // Down does nothing if Redis is already down.
 func (r *Redis) Down() { r.network.set(down) }
 
-// Up ends the outage started by [Redis.Down]. Locks retry failed requests after a
+// Freeze simulates a server that hangs, until [Redis.Up] or [Redis.Down] is called. New
+// connections are accepted, but requests get no reply, so a call fails only at its own
+// timeout. Use it to test that a fast path has one. Leases continue to expire. After
+// Up, the server runs the requests that it has received meanwhile.
+//
+// With [Start], a try waits in real time, so test one without a timeout in a [Bubble].
+func (r *Redis) Freeze() { r.network.set(frozen) }
+
+// Up ends the outage started by [Redis.Down] or [Redis.Freeze]. Locks retry failed requests after a
 // delay, so call [Redis.Advance] afterwards: a sixth of the TTL for a failed
 // renewal, or 4 seconds for a waiter. A failed release is retried in real time,
 // which Advance does not affect; use [Bubble] to test that.
@@ -166,12 +174,3 @@ func (r *Redis) Up() { r.network.set(up) }
 
 // readersSuffix names the set of a lock's readers or permit holders.
 const readersSuffix = ":readers"
-
-// companion returns the name of an auxiliary key, as package protocol does.
-func companion(key, suffix string) string {
-	_, rest, _ := strings.Cut(key, "{")
-	if strings.Index(rest, "}") > 0 { // it has a hash tag
-		return key + ":warlock" + suffix
-	}
-	return "warlock:{" + key + "}" + suffix
-}

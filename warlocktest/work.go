@@ -25,6 +25,9 @@ const (
 	// test may block a request on purpose.
 	stallTimeout = time.Second
 
+	// frozenStallTimeout replaces it while Redis is frozen, and every request stalls.
+	frozenStallTimeout = 20 * time.Millisecond
+
 	// maxRounds bounds the wait for tasks that start other tasks. Goroutines that lock and
 	// unlock in a loop never run out of work.
 	maxRounds = 8
@@ -62,14 +65,14 @@ func (w *work) pending() []*task {
 
 // wait waits for the pending tasks and reports whether there were any. Stalled
 // tasks are dropped, so that they delay only one call.
-func (w *work) wait() (waited bool) {
+func (w *work) wait(timeout time.Duration) (waited bool) {
 	tasks := w.pending()
 	progress := time.Now()
 	waited = len(tasks) > 0
 	for len(tasks) > 0 {
 		select {
 		case <-tasks[0].done:
-		case <-time.After(stallTimeout - time.Since(progress)):
+		case <-time.After(timeout - time.Since(progress)):
 		}
 		tasks = slices.DeleteFunc(tasks, func(t *task) bool {
 			done := t.isDone()
@@ -78,7 +81,7 @@ func (w *work) wait() (waited bool) {
 			}
 			return done
 		})
-		if time.Since(progress) >= stallTimeout {
+		if time.Since(progress) >= timeout {
 			w.forget(w.pending()...) // including those that the stalled tasks have started
 			break
 		}

@@ -142,7 +142,7 @@ func TestTusdErrors(t *testing.T) {
 	})
 	runScenario(t, "an ID that cannot be a key", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.Client(), newUpload(t))
-		for _, id := range []string{"{}", "a}b", strings.Repeat("x", 128<<10)} {
+		for _, id := range []string{"{a}:warlock:fence", strings.Repeat("x", 128<<10)} {
 			for _, method := range []string{"GET", "PATCH", "DELETE"} {
 				server.send(method, id, "0", nil)
 				s.expect("0s " + method + " 404 ERR_UPLOAD_NOT_FOUND")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -56,6 +58,45 @@ func TestOnACluster(t *testing.T) {
 	}
 	run("moving slot without ASKING", d.renewWithoutASKING)
 	run("new client in a moving slot", d.extendInMovingSlot)
+}
+
+// A process that is killed while it waits delays nobody, whichever master has the lock.
+func TestPromiseExitOfAWaiterOnACluster(t *testing.T) {
+	keys := []string{"b", "a"} // by the order of the masters
+	if child.Role() != "" {
+		client := redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: []string{os.Getenv(childAddr)}, ReadTimeout: redistest.HangTimeout,
+		})
+		for _, key := range keys {
+			go warlock.NewMutex(client, key, locktest.LongTTL).Lock()
+		}
+		_, _ = fmt.Scanln()
+		return
+	}
+	t.Parallel()
+	d := twoMasters(t)
+	var locks []*warlock.Mutex
+	for _, key := range keys {
+		m := warlock.NewMutex(d.client(t), key, locktest.LongTTL)
+		locktest.Lock(t, m)
+		locks = append(locks, m)
+	}
+	p := child.Rerun(t, childAddr+"="+d.masters[0].Addr)
+	for i, s := range d.masters {
+		redistest.Eventually(t, func() bool {
+			records := s.Admin.HVals(t.Context(), "warlock:{"+keys[i]+"}:waiters").Val()
+			return len(records) == 1 && strings.HasSuffix(records[0], " 1 w")
+		}, "the master has seen the waiter's subscription")
+	}
+	p.Kill()
+	for i, s := range d.masters {
+		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 0 }, "it is gone")
+		locktest.Unlock(t, locks[i])
+		if locked, err := locks[i].TryLockContext(t.Context()); !locked {
+			t.Fatalf("the dead waiter has the lock on %q: %v", keys[i], err)
+		}
+		locktest.Unlock(t, locks[i])
+	}
 }
 
 func TestBehindSentinel(t *testing.T) {

@@ -65,7 +65,8 @@ func run(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	shutdownCtx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	// Let the payments finish and unlock, before the client is closed.
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), maxWork+5*time.Second)
 	defer cancel()
 	return errors.Join(server.Shutdown(shutdownCtx), ignoreClosed(<-served))
 }

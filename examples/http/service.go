@@ -14,7 +14,8 @@ import (
 
 const (
 	ttl     = 10 * time.Second
-	maxWait = 250 * time.Millisecond // bounds the wait for the lock, not the work
+	maxWait = 250 * time.Millisecond // bounds the wait for the lock
+	maxWork = 20 * time.Second       // bounds a payment
 )
 
 // A service pays invoices, one payment per invoice at a time across all processes.
@@ -43,18 +44,28 @@ const statusClientHungUp = 499
 
 func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
-	err := s.invoices.Do(r.Context(), id, func(ctx context.Context) error { return s.pay(ctx, id) })
+	paid := false
+	err := s.invoices.Do(r.Context(), id, func(ctx context.Context) error {
+		// A payment that has begun goes on if the client hangs up.
+		ctx, cancel := context.WithTimeout(warlock.WhileHeld(ctx), maxWork)
+		defer cancel()
+		err := s.pay(ctx, id)
+		paid = err == nil
+		return err
+	})
 	var busy *warlock.BusyError
 	switch {
-	case err == nil:
+	case paid: // even with ErrLeaseLost, which warlock logs
 		fmt.Fprintln(w, "paid")
+	case errors.Is(err, warlock.ErrLeaseLost): // it may have been made, so invite no retry
+		http.Error(w, "the payment was interrupted: check the invoice", http.StatusInternalServerError)
 	case errors.As(err, &busy):
 		http.Error(w, "in use by "+holder(busy), http.StatusConflict)
 	case errors.Is(err, warlock.ErrBadKey):
 		http.Error(w, "no such invoice", http.StatusNotFound)
 	case errors.Is(err, warlock.ErrNotAcquired):
 		http.Error(w, "in use", http.StatusConflict)
-	case errors.Is(err, warlock.ErrUnavailable), errors.Is(err, warlock.ErrLeaseLost):
+	case errors.Is(err, warlock.ErrUnavailable): // the payment has not begun
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, "try again later", http.StatusServiceUnavailable)
 	case r.Context().Err() != nil && errors.Is(err, context.Canceled):

@@ -66,7 +66,7 @@ func TestPayWhileAnotherProcessPays(t *testing.T) {
 	})
 }
 
-// Losing the lock cancels the work, and the client is asked to retry.
+// Losing the lock cancels the work. Its outcome is unknown, so the client is not asked to retry.
 func TestPayWithStolenLock(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, func(ctx context.Context, id string) error {
@@ -77,17 +77,43 @@ func TestPayWithStolenLock(t *testing.T) {
 			}
 			return ctx.Err()
 		})
-		want(t, postPay(s, "42"), http.StatusServiceUnavailable, "try again later")
+		want(t, postPay(s, "42"), http.StatusInternalServerError, "check the invoice")
+	})
+}
+
+// A payment that has succeeded is reported, although the lock was lost meanwhile.
+func TestPayThatOutlastsItsLock(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		s, _ := start(t, r, func(_ context.Context, id string) error {
+			r.Steal("lock:invoice:" + id)
+			return nil
+		})
+		want(t, postPay(s, "42"), http.StatusOK, "paid")
+	})
+}
+
+func TestPayFinishesAfterTheClientHangsUp(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		ctx, hangUp := context.WithCancel(t.Context())
+		s, _ := start(t, r, func(ctx context.Context, _ string) error {
+			hangUp()
+			return pause(ctx, time.Second)
+		})
+		resp := httptest.NewRecorder()
+		s.ServeHTTP(resp, httptest.NewRequestWithContext(ctx, "POST", "/invoices/42/pay", nil))
+		want(t, resp, http.StatusOK, "paid")
 	})
 }
 
 func TestPayWhileRedisIsDown(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, paid)
-		r.Down()
-		want(t, postPay(s, "42"), http.StatusServiceUnavailable, "try again later")
-		r.Up()
-		want(t, postPay(s, "42"), http.StatusOK, "paid")
+		for _, fail := range []func(){r.Down, r.Freeze} {
+			fail()
+			want(t, postPay(s, "42"), http.StatusServiceUnavailable, "try again later")
+			r.Up()
+			want(t, postPay(s, "42"), http.StatusOK, "paid")
+		}
 	})
 }
 

@@ -13,13 +13,21 @@ if not is_out_of_range(redis.pcall('SELECT', '-1')) then
   return ''
 end
 
-local value = redis.call('GET', KEY)
+local value, left = redis.call('GET', KEY), redis.call('PTTL', KEY)
+
+local function set_keeping_ttl(text) -- Redis 5 has no KEEPTTL
+  if left < 0 then
+    return redis.call('SET', KEY, text)
+  end
+  return redis.call('SET', KEY, text, 'PX', string.format('%.0f', math.max(left, 1)))
+end
+
 if value then
   redis.pcall('ZREM', KEY, '') -- at its memory limit, a server wants a removal first
 else
   redis.call('DEL', KEY) -- likewise, and a denial must not leave the mark behind
 end
-redis.call('SET', KEY, MARK, 'KEEPTTL')
+set_keeping_ttl(MARK)
 
 local db = -1
 repeat
@@ -29,7 +37,7 @@ repeat
 until not reply.err and redis.pcall('GET', KEY) == MARK
 
 if value then
-  redis.call('SET', KEY, value, 'KEEPTTL')
+  set_keeping_ttl(value)
 else
   redis.call('DEL', KEY)
 end

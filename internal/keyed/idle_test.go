@@ -16,7 +16,7 @@ func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 		// One ID at a time, because concurrent evictions are not exact.
 		for i := range maxIdle + 100 {
 			for range 2 { // the second use is retained, once the subscriber is active
-				unlock, err := table.LockAll(t.Context(), fmt.Sprint(i))
+				unlock, err := table.LockAll(t.Context(), []string{fmt.Sprint(i)}, 0)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -25,11 +25,9 @@ func heapUsed() int64 {
 
 // newTable returns a table with the prefix "invoice:".
 func newTable(client redis.UniversalClient, ttl, retention time.Duration) *Table {
-	table := new(Table)
-	table.Init(client, "invoice:", ttl, &lock.Options{
+	return New(client, "invoice:", ttl, &lock.Options{
 		Clock: lock.RealClock, Settings: lock.Settings{Retention: retention},
 	})
-	return table
 }
 
 // An unused ID takes no memory, whatever the peak was and even if others stay in use.
@@ -93,8 +91,8 @@ func TestMemoryAfterWaits(t *testing.T) {
 				table.Lock(id, lock.Write)
 				ctx, giveUp := context.WithCancel(t.Context())
 				served, givenUp := make(chan error, 1), make(chan error, 1)
-				go func() { served <- table.LockContext(t.Context(), id, lock.Write) }()
-				go func() { givenUp <- table.LockContext(ctx, id, lock.Write) }()
+				go func() { served <- table.LockContext(t.Context(), id, lock.Write, 0) }()
+				go func() { givenUp <- table.LockContext(ctx, id, lock.Write, 0) }()
 				s.WaitIdle()
 				giveUp()
 				if err := <-givenUp; !errors.Is(err, context.Canceled) {

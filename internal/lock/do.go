@@ -18,13 +18,17 @@ const (
 )
 
 // Do locks, runs fn, and unlocks.
-func (l *Lock) Do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
-	return l.caller().do(ctx, mode, fn)
+func (l *Lock) Do(
+	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
+) error {
+	return l.caller(maxWait).do(ctx, mode, fn)
 }
 
 // TryDo is Do with a single attempt. It reports whether fn ran.
-func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) error) (bool, error) {
-	return l.caller().tryDo(ctx, mode, fn)
+func (l *Lock) TryDo(
+	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
+) (bool, error) {
+	return l.caller(maxWait).tryDo(ctx, mode, fn)
 }
 
 func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
@@ -45,54 +49,42 @@ func (c caller) tryDo(ctx context.Context, m Mode, fn func(context.Context) erro
 	return true, h.run(ctx, fn)
 }
 
-// holdKey is the key of the innermost hold in a context. Its value is a *Hold or a hiddenHold.
-type holdKey struct{}
-
-// A hiddenHold is a hold that HoldFrom does not return. It also hides those of enclosing calls,
-// whose tokens belong to other keys.
-type hiddenHold struct{ hold *Hold }
-
-// HoldFrom returns the Hold in a context that Do or TryDo has passed to fn, or nil.
-func HoldFrom(ctx context.Context) *Hold {
-	h, _ := ctx.Value(holdKey{}).(*Hold)
-	return h
-}
-
 // run calls fn, and then unlocks. If fn has unlocked h and locked again, as sync.Cond.Wait
 // does, it ends the current hold instead of h.
 func (h *Hold) run(ctx context.Context, fn func(context.Context) error) error {
 	unlock := func(ctx context.Context) error { return h.unlock(ctx, unlockTimeout) }
-	return runHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
+	return newSection(ctx, []*Hold{h}, h).run(fn, unlock)
 }
 
 // RunHolding runs fn with a context that is canceled when any of the holds ends.
 // Then it calls unlock, even if fn panics. It joins a lost lease to fn's error,
 // and logs other errors of unlock.
 func RunHolding(ctx context.Context, holds []*Hold, fn, unlock func(context.Context) error) error {
-	hidden := hiddenHold{hold: cmp.Or(holds...)}
-	return runHolding(context.WithValue(ctx, holdKey{}, hidden), holds, fn, unlock)
+	return newSection(ctx, holds, nil).run(fn, unlock)
 }
 
-func runHolding(
-	ctx context.Context, holds []*Hold, fn, unlock func(context.Context) error,
-) (err error) {
-	caller := ctx
-	ctx, cancel := context.WithCancelCause(ctx)
-	bindings := make([]*lease.Binding, len(holds))
-	for i, h := range holds {
+func (s *section) run(fn, unlock func(context.Context) error) (err error) {
+	ctx, cancel := context.WithCancelCause(s)
+	end := func(cause error) {
+		s.end(cause)
+		cancel(cause)
+	}
+	bindings := make([]*lease.Binding, len(s.holds))
+	for i, h := range s.holds {
 		h.exposed.Store(true)
-		bindings[i] = h.bind(cancel)
+		bindings[i] = h.bind(end)
 		if bindings[i] == nil {
-			cancel(context.Cause(h.Context()))
+			end(context.Cause(h.Context()))
 		}
 	}
 	defer func() {
-		for i, h := range holds {
+		for i, h := range s.holds {
 			h.grant.lease.Unbind(bindings[i])
 		}
-		canceledByLoss := errors.Is(context.Cause(ctx), ErrLeaseLost)
-		cancel(nil)
-		ended := unlockHolds(context.WithoutCancel(caller), holds, unlock)
+		canceledByLoss := errors.Is(context.Cause(ctx), ErrLeaseLost) || s.hasReportedLoss()
+		end(context.Canceled)
+		s.returned.Store(true)
+		ended := unlockHolds(context.WithoutCancel(s), s.holds, unlock)
 		switch {
 		case errors.Is(ended, ErrLeaseLost) && canceledByLoss && err != nil && onlyCanceled(err):
 			err = fmt.Errorf("%w (the function was canceled: %v)", ended, err)

@@ -19,7 +19,5 @@ func TestMain(m *testing.M) {
 
 // newLock returns a Lock on "invoice:42".
 func newLock(client redis.UniversalClient, ttl time.Duration, s Settings) *Lock {
-	l := new(Lock)
-	l.Init(client, "invoice:42", ttl, &Options{Settings: s, Clock: RealClock})
-	return l
+	return New(client, "invoice:42", ttl, &Options{Settings: s, Clock: RealClock})
 }

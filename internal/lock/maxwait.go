@@ -5,23 +5,48 @@ import (
 	"time"
 )
 
-// A MaxWait that was chosen for a busy lock may be too short for a request. So it leaves a try at
-// least minTryTimeout, and up to as much again for tryRoundTrips. Replacing silent TLS connections
-// takes about 0.7 s and 13 round trips, so that fits if a round trip takes under 100 ms.
+// A MaxWait limits how long a call waits for a lock. The zero value is no limit.
+type MaxWait time.Duration
+
+// NoWait makes a call try once instead of waiting.
+const NoWait MaxWait = -1
+
+// NewMaxWait returns the limit d. Less than a millisecond leaves no time for a request.
+func NewMaxWait(d time.Duration) MaxWait {
+	if d < time.Millisecond {
+		return NoWait
+	}
+	return MaxWait(d)
+}
+
+// attempts returns how many attempts a call may make, or 0 if it waits in the queue.
+func (m MaxWait) attempts(o *CallOptions) int {
+	if m == NoWait {
+		return 1
+	}
+	return o.Attempts
+}
+
+// NoWait leaves its attempt noWaitTimeout, and up to as much again for noWaitRoundTrips. Replacing
+// silent TLS connections takes about 0.7 s and 13 round trips, so that fits if a round trip takes
+// under 100 ms.
 const (
-	minTryTimeout = time.Second
-	tryRoundTrips = 15
+	noWaitTimeout    = time.Second
+	noWaitRoundTrips = 15
 )
 
 // tryTimeout returns attemptTimeout, limited by MaxWait. A try waits only for Redis, so this is
 // real time.
 func (c caller) tryTimeout() time.Duration {
 	timeout := c.attemptTimeout()
-	if c.opts.MaxWait == 0 && !c.opts.NoWait {
+	switch c.maxWait {
+	case 0:
 		return timeout
+	case NoWait:
+		trips := min(noWaitRoundTrips*c.cfg.group.acquireLatency(), noWaitTimeout)
+		return min(timeout, noWaitTimeout+trips+c.cfg.silentServerWait)
 	}
-	trips := min(tryRoundTrips*c.cfg.group.acquireLatency(), minTryTimeout)
-	return min(timeout, max(c.opts.MaxWait, minTryTimeout+trips+c.cfg.silentServerWait))
+	return min(timeout, time.Duration(c.maxWait))
 }
 
 // A maxWaitError is the cause of a context that MaxWait has canceled.
@@ -60,12 +85,13 @@ func waitDeadline(ctx context.Context) time.Time {
 	return time.Time{}
 }
 
-// withMaxWait returns a copy of ctx that is canceled after d on g's clock, or ctx if d is 0.
-// The caller must call stop when it has finished waiting.
+// withMaxWait returns a copy of ctx that is canceled after maxWait on g's clock, or ctx if that is
+// no duration. The caller must call stop when it has finished waiting.
 func (g *group) withMaxWait(
-	ctx context.Context, d time.Duration,
+	ctx context.Context, maxWait MaxWait,
 ) (limited context.Context, stop func()) {
-	if d == 0 {
+	d := time.Duration(maxWait)
+	if d <= 0 {
 		return ctx, func() {}
 	}
 	deadline := time.Now().Add(d)

@@ -13,7 +13,7 @@ type policy func(c caller, w *waiter) (*Hold, error)
 
 // waitInQueue waits until w has the lock, its context is done, or an error is permanent.
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
-	w.enclosing = enclosingHold(w.ctx)
+	w.enclosing = sectionOf(w.ctx)
 	if end := waitDeadline(w.ctx); !end.IsZero() {
 		w.end, w.length = end, time.Until(end)
 	}
@@ -60,7 +60,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	done := c.cfg.group.track() // except between attempts
 	defer func() { done() }()
 	timeout := c.attemptTimeout // MaxWait ends w.ctx
-	if c.opts.NoWait {
+	if c.maxWait == NoWait {
 		timeout = c.tryTimeout
 	}
 	for n := 1; ; n++ {
@@ -73,8 +73,8 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 			return nil, c.callError(w)
 		case w.result.permanent || w.ctx.Err() != nil:
 			return nil, c.callError(w)
-		case n == c.opts.Attempts:
-			return nil, c.attemptsError(w)
+		case n == c.maxWait.attempts(c.opts):
+			return nil, c.attemptsError(w, n)
 		}
 		c.emitWaiting(w)
 		if w.result.err != nil {

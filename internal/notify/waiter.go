@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/driver"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -44,6 +45,7 @@ type Signal struct {
 
 // A Prober publishes a probe to a subscriber from the server that sends its grants.
 type Prober interface {
+	Key() string
 	Probe(ctx context.Context, subscriber string) error
 }
 
@@ -90,8 +92,8 @@ func (r *registration) waitLocked(lock Prober) {
 	}
 	if sub.session == nil {
 		ctx, cancel := context.WithCancel(context.Background())
-		sub.session = &session{cancel: cancel}
-		go sub.serve(ctx, sub.session)
+		sub.session = &session{ctx: ctx, cancel: cancel, present: make(map[driver.Server]bool)}
+		go sub.serve(sub.session)
 	}
 	r.prober = lock
 	sub.session.latest = lock
@@ -153,13 +155,17 @@ func (r *registration) unregisterLocked() {
 
 // OnRefusal reports whether the refused waiter will be notified of its grant.
 // If the server saw no subscriber on the channel, the subscription is misplaced
-// and may be replaced. subscription is the number that was current when the
-// request was sent, because a refusal says nothing about a later subscription.
+// and may be replaced, except on a cluster. subscription is the number that was current
+// when the request was sent, because a refusal says nothing about a later subscription.
 func (r *registration) OnRefusal(
 	refusal protocol.AcquireReply, subscription int64,
 ) (willNotify bool) {
 	sub := r.subscriber
 	if refusal.Subscribed {
+		return true
+	}
+	if sub.cluster {
+		r.showPresence()
 		return true
 	}
 	if conn := sub.markMisplaced(subscription); conn != nil {
@@ -174,7 +180,7 @@ func (sub *Subscriber) markMisplaced(number int64) *subscription {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	s := sub.session
-	if sub.cluster || sub.subscription.Load() != number || !sub.direct.Load() || s == nil {
+	if sub.subscription.Load() != number || !sub.direct.Load() || s == nil {
 		return nil
 	}
 	sub.countMisplacedLocked(s)

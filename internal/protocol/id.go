@@ -68,6 +68,12 @@ func MinHoldID(id string) string {
 	return strings.Replace(id, ":", ":0", 1)
 }
 
+// IsMinHoldID reports whether id is a result of MinHoldID, so that its holder has unlocked.
+func IsMinHoldID(id string) bool {
+	_, number, _ := strings.Cut(id, ":")
+	return isOwnID(id) && strings.HasPrefix(number, "0")
+}
+
 // isOwnID reports whether this library has made id.
 func isOwnID(id string) bool {
 	unique, _, _ := strings.Cut(id, labelSeparator)

@@ -3,6 +3,7 @@ package protocol
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -11,16 +12,15 @@ import (
 //
 //	invoice:42         warlock:{invoice:42}:fence
 //	invoice:{42}:lock  invoice:{42}:lock:warlock:fence
+//	invoice:4}2        invoice:4}2:warlock:fence:149287
 //
 //  1. A key without a hash tag becomes the hash tag of its companions.
 //  2. A key with a hash tag becomes the prefix of its companions.
-//  3. The two forms cannot collide: one ends in "}:fence", the other in
-//     ":warlock:fence".
-//  4. A key without a hash tag is unusable if it contains '}', which would end
-//     its companions' tag early.
+//  3. A key with a stray '}' has no hash tag and cannot become one. It becomes the prefix
+//     too, so that ACL patterns cover its companions. Each ends in a number that puts it in
+//     the key's slot (see saltFor).
 //
-// A key's hash tag is the text between the first '{' and the next '}'. If that
-// text is empty or missing, the whole key is hashed.
+// The three forms end differently, so they cannot collide.
 
 const (
 	taggedSuffix   = ":warlock"
@@ -57,22 +57,24 @@ func keys(key string) (names [keyCount]string, err error) {
 	if err := CheckSize("key", key); err != nil {
 		return names, err
 	}
-	if c := companionOf(key); c != "" {
+	if _, suffix := companionOf(key); suffix != "" {
 		return names, fmt.Errorf("%w: the key %s has the name of another lock's %s: "+
-			"choose another name", ErrBadKey, Quote(key), c[1:])
+			"choose another name", ErrBadKey, Quote(key), suffix[1:])
 	}
 	if key == EpochKey {
 		return names, fmt.Errorf("%w: %s is reserved for the state of a quorum "+
 			"server: choose another name", ErrBadKey, Quote(key))
 	}
+	return namesOf(key), nil
+}
+
+// namesOf is keys without the checks.
+func namesOf(key string) (names [keyCount]string) {
 	before, after := untaggedPrefix, "}"
-	switch {
-	case hasTag(key):
+	if strings.Contains(key, "}") {
 		before, after = "", taggedSuffix
-	case strings.Contains(key, "}"):
-		return names, fmt.Errorf("%w: the braces in key %s do not form a hash tag: "+
-			"put something between { and }, or remove them", ErrBadKey, Quote(key))
 	}
+	salted := hasStrayBrace(key)
 	names[0] = key
 	var all strings.Builder // one allocation for all names
 	all.Grow(len(companions)*(len(before)+len(key)+len(after)) + suffixesLength)
@@ -81,55 +83,56 @@ func keys(key string) (names [keyCount]string, err error) {
 		for _, part := range [...]string{before, key, after, suffix} {
 			all.WriteString(part)
 		}
+		if salted {
+			all.WriteString(":" + saltFor(key, after+suffix+":"))
+		}
 		names[1+i] = all.String()[start:]
 	}
-	return names, nil
+	return names
 }
 
-// companionOf returns key's suffix if key looks like a companion key, or "".
-func companionOf(key string) string {
-	for _, c := range companions {
-		base, ok := strings.CutSuffix(key, c)
-		wrapped := strings.HasPrefix(base, untaggedPrefix) && strings.HasSuffix(base, "}")
-		if ok && (wrapped || strings.HasSuffix(base, taggedSuffix)) {
-			return c
+func hasStrayBrace(key string) bool { return strings.Contains(key, "}") && !hasTag(key) }
+
+// Companion returns the name of key's companion with the given suffix, such as ":queue".
+func Companion(key, suffix string) string {
+	return namesOf(key)[1+slices.Index(companions[:], suffix)]
+}
+
+// companionOf is the inverse of Companion. It returns empty strings if name is not a companion.
+func companionOf(name string) (key, suffix string) {
+	unsalted := name
+	if hasStrayBrace(name) {
+		unsalted = name[:max(0, len(name)-len(":")-saltLength)]
+	}
+	for _, suffix := range companions {
+		base, found := strings.CutSuffix(unsalted, suffix)
+		if !found {
+			continue
+		}
+		key, isPrefix := strings.CutSuffix(base, taggedSuffix)
+		if !isPrefix {
+			key = strings.TrimSuffix(strings.TrimPrefix(base, untaggedPrefix), "}")
+		}
+		if Companion(key, suffix) == name {
+			return key, suffix
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // CompanionPatterns returns SCAN patterns for the fence and queue keys of the
 // locks that match pattern. A held lock has a fence, unless another program holds
 // it, and a lock with waiters has a queue.
 func CompanionPatterns(pattern string) []string {
-	return []string{untaggedPrefix + pattern + "}:[fq]*e", pattern + taggedSuffix + ":[fq]*e"}
+	return []string{untaggedPrefix + pattern + "}:[fq]*e", pattern + taggedSuffix + ":[fq]*"}
 }
 
 // KeyOf returns the lock key for a fence or queue key, or "" for any other name.
-func KeyOf(name string) (key string) {
-	suffix := companionOf(name)
-	if suffix != ":fence" && suffix != ":queue" {
-		return ""
-	}
-	if key, ok := strings.CutSuffix(name, "}"+suffix); ok {
-		return strings.TrimPrefix(key, untaggedPrefix)
-	}
-	key = strings.TrimSuffix(name, taggedSuffix+suffix)
-	if hasTag(key) {
+func KeyOf(name string) string {
+	if key, suffix := companionOf(name); suffix == ":fence" || suffix == ":queue" {
 		return key
 	}
 	return ""
-}
-
-func hasTag(key string) bool { return tagOf(key) != key }
-
-// tagOf returns the part of key that a cluster hashes: its hash tag, or all of it.
-func tagOf(key string) string {
-	_, rest, _ := strings.Cut(key, "{")
-	if end := strings.Index(rest, "}"); end > 0 {
-		return rest[:end]
-	}
-	return key
 }
 
 // Quote quotes key for a message, truncating it after 128 bytes.

@@ -1,6 +1,8 @@
 package protocol
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -41,11 +43,17 @@ func TestSlot(t *testing.T) { // expected values are from CLUSTER KEYSLOT
 // two locks share a key.
 func TestPromiseOneSlot(t *testing.T) {
 	owner := map[string]string{}
-	for _, key := range []string{
+	all := []string{
 		"invoice:42", "invoice:{42}", "invoice:{42}:lock", "{42}", "42", "a{b",
 		"a{", "{{a}}", "{a}{b}", "}{a}",
 		"größe", "a b", "a\x00b", ":", "warlock:{a}", "fence", strings.Repeat("k", 64<<10),
-	} {
+		"}", "a}b", "}{", "{}", "a{}b", "{}{a}", "warlock:{}:fence", "a:warlock:fence",
+		"warlock:{a}b}:fence", "a}b:warlock:fence", "a}b:warlock:fence:000000",
+	}
+	for i := range 1000 {
+		all = append(all, fmt.Sprintf("lock:%s", sha256.Sum256([]byte{byte(i), byte(i >> 8)})))
+	}
+	for _, key := range all {
 		names, err := keys(key)
 		if err != nil {
 			t.Errorf("%.20q: %v", key, err)
@@ -53,6 +61,9 @@ func TestPromiseOneSlot(t *testing.T) {
 		}
 		if names[0] != key {
 			t.Errorf("the key %.20q was changed to %.20q", key, names[0])
+		}
+		if fence, queue := KeyOf(names[1]), KeyOf(names[2]); fence != key || queue != key {
+			t.Errorf("the companions of %.20q seem to belong to %.20q and %.20q", key, fence, queue)
 		}
 		for _, name := range names {
 			if slot(name) != slot(key) {
@@ -66,16 +77,33 @@ func TestPromiseOneSlot(t *testing.T) {
 	}
 }
 
+// Processes of different versions must agree on the names.
+func TestCompanionNames(t *testing.T) {
+	for key, want := range map[string]string{
+		"invoice:42":        "warlock:{invoice:42}:fence",
+		"invoice:{42}:lock": "invoice:{42}:lock:warlock:fence",
+		"invoice:4}2":       "invoice:4}2:warlock:fence:149287",
+	} {
+		if got := Companion(key, ":fence"); got != want {
+			t.Errorf("the fence of %q is %q, want %q", key, got, want)
+		}
+	}
+}
+
+func TestSalts(t *testing.T) {
+	for want, n := range salts() {
+		if salt := fmt.Sprint(n); len(salt) != saltLength || int(slot(salt)) != want {
+			t.Fatalf("slot %d has the salt %s", want, salt)
+		}
+	}
+}
+
 func TestUnusableKeys(t *testing.T) {
 	for key, want := range map[string]string{
-		"":      "key is empty",
-		"a{}b":  "hash tag",
-		"{}{a}": "hash tag",
-		"a}b":   "hash tag",
-		"}{":    "hash tag",
-
-		"warlock:{a}:fence": "another lock's fence",
-		"{a}:warlock:fence": "another lock's fence",
+		"":                         "key is empty",
+		Companion("a}b", ":queue"): "another lock's queue",
+		"warlock:{a}:fence":        "another lock's fence",
+		"{a}:warlock:fence":        "another lock's fence",
 	} {
 		_, err := keys(key)
 		if err == nil {

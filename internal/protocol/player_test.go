@@ -25,6 +25,7 @@ type player struct {
 	channels *redis.PubSub             // used by the "subscribe" command
 	called   bool                      // a script has run since the messages were read
 	prelude  string                    // Lua code prepended to each script
+	old      bool                      // the scripts run as on Redis 5
 }
 
 func newPlayer(t *testing.T, s *redistest.Server) *player {

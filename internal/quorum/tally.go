@@ -135,6 +135,7 @@ func (t *tally) refusal(r protocol.Request) (protocol.AcquireReply, error) {
 		if v.Recalled {
 			recalled++
 		}
+		g.BehindWriter = g.BehindWriter || v.BehindWriter
 	}
 	g.HandsOff = handsOff >= t.quorum.majority || handsOff == len(t.refused) && t.split
 	mayGrant := recalled + len(t.granted) + t.tooLow + len(t.pending) // once the recall has worked

@@ -237,7 +237,7 @@ func (p *process) newAttempt(c choices, g int) *attempt {
 	if c.method == lockWithTimeout {
 		a.Patience = c.timeout
 	}
-	if a.Bounded && (a.Patience == 0 || a.Patience > p.uses.MaxWait) {
+	if p.uses.MaxWait > 0 && (a.Patience == 0 || a.Patience > p.uses.MaxWait) {
 		a.Patience = p.uses.MaxWait
 	}
 	return a
@@ -286,9 +286,9 @@ func (a *attempt) checkReturnTime(end time.Time) {
 // refused records that the call returned without the lock.
 func (a *attempt) refused(err error, c choices) {
 	a.Refused = a.process.now()
-	a.GaveUp = err != nil && !errors.Is(err, warlock.ErrNotAcquired)
-	a.Unavailable = errors.Is(err, warlock.ErrUnavailable)
 	ended := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+	a.GaveUp = ended || err != nil && !errors.Is(err, warlock.ErrNotAcquired)
+	a.Unavailable = errors.Is(err, warlock.ErrUnavailable)
 	outcome := errors.Is(err, warlock.ErrNotAcquired) || a.Unavailable
 	a.TimedOut = a.Bounded && outcome && !ended && a.process.profile != retries
 	durable := a.process.plan.Durable && errors.Is(err, warlock.ErrNotDurable)

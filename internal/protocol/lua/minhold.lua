@@ -39,8 +39,8 @@ if is_shared(holder) and (reads(ID) or reads(MIN_HOLD_ID)) then
   redis.call('ZADD', READERS, int(math.floor(now / 1000) + REMAINING), MIN_HOLD_ID)
   expire_with_shares(now)
 elseif holder == ID or holder == MIN_HOLD_ID then
-  redis.call('PEXPIRE', LOCK, REMAINING)
-  redis.call('SET', LOCK, MIN_HOLD_ID, 'XX', 'KEEPTTL')
+  redis.call('PEXPIRE', LOCK, REMAINING) -- the first write must add no data: see drop_expired
+  redis.call('SET', LOCK, MIN_HOLD_ID, 'XX', 'PX', REMAINING)
 else
   remove(ID)
   return 0

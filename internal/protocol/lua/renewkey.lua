@@ -20,13 +20,14 @@ local DB = ARGV[#ARGV]
 local KEY, TTL, EXPECTED, MODE = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 
 if MODE == 'r' then
-  if not redis.call('ZSCORE', KEY, EXPECTED) then
+  local held_until = redis.call('ZSCORE', KEY, EXPECTED)
+  if not held_until then
     redis.call('ZREM', KEY, '')
     return 0
   end
   local time = redis.call('TIME')
   local deadline = time[1] * 1000 + math.floor(time[2] / 1000) + TTL
-  redis.call('ZADD', KEY, 'GT', int(deadline), EXPECTED)
+  redis.call('ZADD', KEY, int(math.max(held_until, deadline)), EXPECTED)
 elseif EXPECTED ~= '' and redis.call('GET', KEY) ~= EXPECTED then
   redis.call('ZREM', KEY, '')
   return 0

@@ -80,7 +80,6 @@ func TestByIDWithBadArguments(t *testing.T) {
 			"release: nil client": {warlock.Release(ctx, nil, locktest.Key, "id"),
 				[]string{"client", `"invoice:42"`}},
 			"release: empty key": {warlock.Release(ctx, client, "", "id"), []string{"key is empty"}},
-			"release: braces":    {warlock.Release(ctx, client, "a{}", "id"), []string{`"a{}"`, "hash tag"}},
 			"release: empty ID": {warlock.Release(ctx, client, locktest.Key, ""),
 				[]string{`"invoice:42"`, "lock not held"}},
 			"extend: nil client": {warlock.Extend(ctx, nil, locktest.Key, "id", locktest.LongTTL),

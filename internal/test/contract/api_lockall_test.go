@@ -145,14 +145,17 @@ func TestLockAllThatFails(t *testing.T) {
 		command  []any
 		timeout  time.Duration
 		opts     []warlock.Option
-		want     error
+		want     []error
 		wantText string
 	}{
-		"context ends":      {held, time.Second, nil, context.DeadlineExceeded, `"invoice:b"`},
-		"context has ended": {held, 0, nil, context.DeadlineExceeded, "deadline exceeded"},
+		"context ends": {
+			held, time.Second, nil,
+			[]error{context.DeadlineExceeded, warlock.ErrNotAcquired}, `"invoice:b"`,
+		},
+		"context has ended": {held, 0, nil, []error{context.DeadlineExceeded}, "deadline exceeded"},
 		"limited attempts": {
 			held, time.Hour, []warlock.Option{warlock.WithRetry(2, time.Second)},
-			warlock.ErrNotAcquired, `"invoice:b"`,
+			[]error{warlock.ErrNotAcquired}, `"invoice:b"`,
 		},
 		"wrong type": {[]any{"RPUSH", "invoice:b", "data"}, time.Hour, nil, nil, "WRONGTYPE"},
 	} {
@@ -163,7 +166,7 @@ func TestLockAllThatFails(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
 				_, err := k.LockAll(ctx, "a", "b", "c")
-				wantOnly(t, err, c.want)
+				wantOnly(t, err, c.want...)
 				locktest.Contains(t, fmt.Sprint(err), c.wantText)
 				locktest.AssertUnused(t, k)
 				s.Do("DEL", "invoice:b")
@@ -333,9 +336,7 @@ func TestDoAll(t *testing.T) {
 				t.Errorf("DoAll(%q): %v, and %d IDs are in use", ids, err, k.Len())
 			}
 		}
-		if err := k.DoAll(t.Context(), []string{"1", ""}, nil); !errors.Is(err, warlock.ErrBadKey) {
-			t.Errorf("DoAll of an empty ID: %v", err)
-		}
+		mustMatch(t, k.DoAll(t.Context(), []string{"1", "{a}:warlock:fence"}, nil), warlock.ErrBadKey)
 		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -54,7 +54,7 @@ func TestUnlockWrongModeOrID(t *testing.T) {
 			if writes.Lease() == nil || reads.Lease() != nil {
 				t.Errorf("%s: want a write lease and no read lease", name)
 			}
-			locktest.Contains(t, locktest.PanicText(reads.Unlock), "not read-locked", `"invoice:42"`)
+			locktest.Contains(t, locktest.PanicText(reads.Unlock), "use Unlock", `"invoice:42"`)
 			if err := reads.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
 				t.Errorf("%s: read unlock without a reader: %v", name, err)
 			}
@@ -63,7 +63,7 @@ func TestUnlockWrongModeOrID(t *testing.T) {
 			if reads.Lease() == nil || writes.Lease() != nil {
 				t.Errorf("%s: want a read lease and no write lease", name)
 			}
-			locktest.Contains(t, locktest.PanicText(writes.Unlock), "unlocked mutex", `"invoice:42"`)
+			locktest.Contains(t, locktest.PanicText(writes.Unlock), "use RUnlock", `"invoice:42"`)
 			locktest.MustUnlock(t, reads)
 			locktest.MustLock(t, writes) // still usable after the panics
 			locktest.MustUnlock(t, writes)

@@ -93,7 +93,7 @@ func TestPromiseOneSlotOnACluster(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
 		ctx, client := t.Context(), clusterClientOf(t, s)
-		for _, key := range []string{"a", "{a}", "x{a}y", "}{a}", "a{b"} {
+		for _, key := range []string{"a", "{a}", "x{a}y", "}{a}", "a{b", "a}b", "{}{a}"} {
 			m := warlock.NewMutex(client, key, locktest.LongTTL)
 			lease := locktest.Lock(t, m)
 			err := errors.Join(
@@ -106,6 +106,7 @@ func TestPromiseOneSlotOnACluster(t *testing.T) {
 				t.Errorf("%q: %v", key, err)
 			}
 		}
+		passEachID(t, s, client, clusterClientOf(t, s))
 	}, clusterNodeArgs...)
 }
 

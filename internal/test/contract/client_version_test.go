@@ -7,35 +7,18 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-const versionAdvice = "locks need Redis 6.2"
-
-// On Redis 6.0, every call fails at once with an error that names the version needed.
-func TestRedisTooOld(t *testing.T) {
-	eachFirstCall(t, func(t *testing.T, s *redistest.Server, prepare newCall) {
-		call := prepare(redistest.AsRedis60(s.Client()))
-		for range 2 {
-			err := returnsAfter(t.Context(), t, 0, call)
-			mustNotMatch(t, err, warlock.ErrUnavailable)
-			locktest.Contains(t, err.Error(), versionAdvice)
-			locktest.AssertOnlyFences(t, s)
-		}
-	})
-}
-
-// Lock panics, also if it first had to wait for another library's lock.
-func TestLockPanicsIfRedisIsTooOld(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		f := newLocker(redistest.AsRedis60(s.Client()), time.Minute)
-		locktest.Contains(t, locktest.PanicText(f.Lock), versionAdvice)
-		s.Do("SET", locktest.Key, "another library", "PX", 1000)
-		locktest.Contains(t, locktest.PanicText(f.Lock), versionAdvice)
-	})
+// The plain-use matrix is the same on a server that lacks the newer options of commands.
+func TestPlainUseOnOldRedis(t *testing.T) {
+	want := plainMatrix(t)
+	old := func(c *redis.Client) redis.UniversalClient { return redistest.AsOldRedis(c) }
+	for _, call := range plainCalls {
+		checkRowOfClient(t, want, call, "Keyed", plainVariant{client: old})
+	}
 }
 
 // Lock waits through an unknown error only if its client has been served a lock. Loading the script

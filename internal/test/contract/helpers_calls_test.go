@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -123,13 +124,13 @@ func mustNotMatch(t *testing.T, err error, targets ...error) {
 	}
 }
 
-// wantOnly fails the test unless want is the only reason that err gives for a failed wait.
-func wantOnly(t *testing.T, err, want error) {
+// wantOnly fails the test unless want are the only reasons that err gives for a failed wait.
+func wantOnly(t *testing.T, err error, want ...error) {
 	t.Helper()
 	for _, reason := range []error{
 		warlock.ErrNotAcquired, warlock.ErrUnavailable, context.Canceled, context.DeadlineExceeded,
 	} {
-		if errors.Is(err, reason) != (reason == want) {
+		if errors.Is(err, reason) != slices.Contains(want, reason) {
 			t.Fatalf("got %v, want %q alone", err, want)
 		}
 	}

@@ -53,14 +53,15 @@ func TestMaxWait(t *testing.T) {
 		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
 		id := locktest.Lock(t, holder).ID()
 		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
-		for timeout, want := range map[time.Duration]error{
-			maxWait + 1: warlock.ErrNotAcquired, maxWait - 1: context.DeadlineExceeded,
+		for timeout, want := range map[time.Duration][]error{
+			maxWait + 1: {warlock.ErrNotAcquired},
+			maxWait - 1: {warlock.ErrNotAcquired, context.DeadlineExceeded},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
 			done := locktest.Go(func() error { return call(ctx, k) })
 			err := locktest.WaitExactly(t, min(timeout, maxWait), done, "the call gives up")
-			wantOnly(t, err, want)
+			wantOnly(t, err, want...)
 			busy := new(warlock.BusyError)
 			if !errors.As(err, &busy) || busy.Owner != "api-7/4711" || busy.Holder != id {
 				t.Errorf("%v does not name the holder", err)
@@ -185,17 +186,17 @@ func eachTry(t *testing.T, test func(*testing.T, *redistest.Server, triedCall)) 
 	}
 }
 
-// While Redis hangs, a try gives up after WithMaxWait, or a second if that is longer. It leaves
-// nothing behind.
+// While Redis hangs, a try gives up after WithMaxWait, as it would at a deadline. It leaves nothing
+// behind.
 func TestMaxWaitBoundsATry(t *testing.T) {
-	for _, d := range []time.Duration{250 * time.Millisecond, time.Second, 2 * time.Second} {
+	for _, d := range []time.Duration{250 * time.Millisecond, 2 * time.Second} {
 		eachTry(t, func(t *testing.T, s *redistest.Server, newTry triedCall) {
 			cacheScripts(t, s)
 			client := s.Client()
 			learnPrefix(t, client)
 			try := tryLockErr(newTry(client, warlock.WithMaxWait(d)))
 			s.Link.Freeze()
-			err := returnsAfter(t.Context(), t, max(d, time.Second)+cleanupTimeout, try)
+			err := returnsAfter(t.Context(), t, d+cleanupTimeout, try)
 			wantOnly(t, err, warlock.ErrUnavailable)
 			s.Link.Thaw()
 			time.Sleep(repeatReleaseDelay)
@@ -226,13 +227,14 @@ func TestTinyMaxWaitLeavesATryASecond(t *testing.T) {
 	})
 }
 
-// A try has time for WAIT, also behind another, so a missing replica does not look like an outage.
-func TestMaxWaitLeavesATryTimeForReplicas(t *testing.T) {
+// One attempt has time for WAIT, also behind another, so a missing replica does not look like an
+// outage.
+func TestNoWaitLeavesTimeForReplicas(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetReplicas(0)
 		loadLeaseScripts(t, s)
 		s.Link.SetDelay(time.Millisecond)
-		m := locktest.NewMutex(s, locktest.LongTTL, oneReplica, warlock.WithMaxWait(maxWait))
+		m := locktest.NewMutex(s, locktest.LongTTL, oneReplica).WithMaxWait(0)
 		try := tryLockError(t, locktest.WriteLocker(m))
 		mustMatch(t, try(t.Context()), warlock.ErrNotDurable)
 
@@ -244,9 +246,9 @@ func TestMaxWaitLeavesATryTimeForReplicas(t *testing.T) {
 	})
 }
 
-// A firewall may forget the connections between any two runs of a rare job. Its try has time to
+// A firewall may forget the connections between any two runs of a rare job. Its attempt has time to
 // replace them, even if that takes more than a second.
-func TestMaxWaitLeavesATryTimeToReconnect(t *testing.T) {
+func TestNoWaitLeavesTimeToReconnect(t *testing.T) {
 	for _, trip := range []time.Duration{10, 25, 30, 40, 50} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			client := idleClient(t, s)
@@ -254,7 +256,7 @@ func TestMaxWaitLeavesATryTimeToReconnect(t *testing.T) {
 			run := func() {
 				t.Helper()
 				ran, err := warlock.TryDo(t.Context(), client, locktest.Key, locktest.LongTTL,
-					noWork, warlock.WithMaxWait(maxWait))
+					noWork, warlock.WithMaxWait(0))
 				if !ran {
 					t.Errorf("with a round trip of %d ms: %v", trip, err)
 				}
@@ -269,11 +271,11 @@ func TestMaxWaitLeavesATryTimeToReconnect(t *testing.T) {
 	}
 }
 
-// However distant Redis is, a try with a tiny WithMaxWait withdraws after two seconds.
-func TestMaxWaitBoundsADistantTry(t *testing.T) {
+// However distant Redis is, a call that does not wait withdraws after two seconds.
+func TestNoWaitBoundsADistantTry(t *testing.T) {
 	const withdrawal = 500 * time.Millisecond // the longest wait to leave the queue
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
+		m := locktest.NewMutex(s, locktest.LongTTL).WithMaxWait(0)
 		s.Link.SetDelay(100 * time.Millisecond)
 		m.Lock()
 		locktest.Unlock(t, m)
@@ -318,5 +320,65 @@ func TestMaxWaitWithoutAUnit(t *testing.T) {
 		locktest.Unlock(t, other)
 		mustMatch(t, warlock.Do(t.Context(), s.Client(), locktest.Key, locktest.LongTTL, noWork,
 			warlock.WithMaxWait(250)), nil)
+	})
+}
+
+// views returns, for each lock type, a function that applies the method WithMaxWait to one lock.
+func views(s *redistest.Server, o warlock.Option) map[string]func(time.Duration) locktest.Locker {
+	const ttl = locktest.LongTTL
+	m, rw := locktest.NewMutex(s, ttl, o), locktest.NewRW(s, ttl, o)
+	k, sem := locktest.NewKeyed(s, ttl, o), newSemaphore(s, 1, o)
+	type locker = locktest.Locker
+	return map[string]func(time.Duration) locker{
+		"Mutex":   func(d time.Duration) locker { return locktest.WriteLocker(m.WithMaxWait(d)) },
+		"RWMutex": func(d time.Duration) locker { return locktest.WriteLocker(rw.WithMaxWait(d)) },
+		"Keyed": func(d time.Duration) locker {
+			return locktest.KeyedWriteLocker(k.WithMaxWait(d), locktest.ID)
+		},
+		"Semaphore": func(d time.Duration) locker {
+			view := sem.WithMaxWait(d)
+			return locker{LockContext: view.Acquire, UnlockContext: view.ReleaseContext, Do: view.Do}
+		},
+	}
+}
+
+// The method gives each call its own limit, shorter or longer than the option's, on the same lock.
+func TestMaxWaitMethod(t *testing.T) {
+	for _, option := range []time.Duration{time.Nanosecond, time.Second} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			for _, view := range views(s, warlock.WithMaxWait(option)) {
+				mustMatch(t, view(0).LockContext(t.Context()), nil)
+				s.Do("DEL", locktest.Key) // from now on, only the shared queue excludes the others
+				patient := locktest.Go(func() error { return view(time.Hour).Do(t.Context(), noWork) })
+				for _, d := range []time.Duration{-time.Second, 0, maxWait, 2 * time.Second} {
+					err := returnsAfter(t.Context(), t, max(d, 0), view(d).LockContext)
+					wantOnly(t, err, warlock.ErrNotAcquired)
+				}
+				mustMatch(t, view(maxWait).UnlockContext(t.Context()), warlock.ErrLeaseLost)
+				succeedsAtOnce(t, s, patient, "the patient call has the lock")
+			}
+		})
+	}
+}
+
+// Without a wait, DoAll tries each ID once, and keeps none if one is busy.
+func TestNoWaitTriesSeveralIDs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL)
+		ids := []string{"1", locktest.ID, "9"}
+		try := func(ctx context.Context) error { return k.WithMaxWait(0).DoAll(ctx, ids, noWork) }
+		mustMatch(t, returnsAfter(t.Context(), t, 0, try), nil)
+
+		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7"))
+		holder.Lock()
+		err := returnsAfter(t.Context(), t, 0, try)
+		wantOnly(t, err, warlock.ErrNotAcquired)
+		locktest.Contains(t, err.Error(), locktest.Key, "held by api-7")
+		holder.Unlock()
+		locktest.AssertOnlyFences(t, s)
+
+		s.Link.Freeze()
+		err = returnsAfter(t.Context(), t, time.Second+cleanupTimeout, try)
+		wantOnly(t, err, warlock.ErrUnavailable)
 	})
 }

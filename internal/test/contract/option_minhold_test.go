@@ -134,7 +134,7 @@ func TestMinHoldSkipsFailedLockAll(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), minHold/2)
 		defer cancel()
 		_, err := k.LockAll(ctx, "1", locktest.ID, "7")
-		wantOnly(t, err, context.DeadlineExceeded)
+		wantOnly(t, err, context.DeadlineExceeded, warlock.ErrNotAcquired)
 		locktest.Unlock(t, other)
 		locktest.AssertUnused(t, k)
 		locktest.AssertOnlyFences(t, s)
@@ -240,4 +240,19 @@ func TestGivingUpDuringMinHoldFailsNoTry(t *testing.T) {
 			m.Unlock()
 		})
 	}
+}
+
+// A loop waits for the hold of its own last run, which is not stuck.
+func TestMinHoldInALoopLogsNothing(t *testing.T) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		log := new(redistest.Log)
+		f := newLocker(s.Client(), time.Second,
+			warlock.WithMinHold(5*time.Second), warlock.WithLogger(log.Logger()))
+		for range 3 {
+			mustMatch(t, f.Do(t.Context(), noWork), nil)
+		}
+		if s.WaitIdle(); log.String() != "" {
+			t.Errorf("logged %s", log)
+		}
+	})
 }

@@ -79,7 +79,8 @@ func TestRetryEndsWithoutExtraPause(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
 					done := locktest.Go(func() error { return m.LockContext(ctx) })
-					wantOnly(t, locktest.WaitExactly(t, c.took, done, "the call gives up"), c.want)
+					wantOnly(t, locktest.WaitExactly(t, c.took, done, "the call gives up"),
+						warlock.ErrNotAcquired, c.want)
 				}
 				if got, want := scripts.Load(), int64(1+c.took/c.pause); got != want {
 					t.Errorf("%d requests, want %d", got, want)

@@ -192,7 +192,7 @@ func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	redistest.Eventually(t, func() bool {
 		for _, k := range s.Keys() {
 			isRecord := slices.Equal(s.Admin.HKeys(context.Background(), k).Val(), []string{"released"})
-			if !isRecord && !strings.HasSuffix(k, ":fence") || s.TTL(k) <= 0 {
+			if !isRecord && !fenceName.MatchString(k) || s.TTL(k) <= 0 {
 				return false
 			}
 		}
@@ -200,10 +200,12 @@ func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	}, "only expiring fences are left of %q", s.Keys())
 }
 
+var fenceName = regexp.MustCompile(`:fence(:\d+)?$`)
+
 // LocalWaiters returns the number of goroutines in the local queue of m, a *Mutex or *RWMutex,
 // except for one on whose behalf it asks Redis. The library does not expose that.
 func LocalWaiters(m any) int {
-	l := Field[lock.Lock](m, "lock")
+	l := *Field[*lock.Lock](m, "lock")
 	mu, state := Field[sync.Mutex](l, "mu"), reflect.ValueOf(l).Elem().FieldByName("state")
 	mu.Lock()
 	defer mu.Unlock()

@@ -80,33 +80,36 @@ func TestCancellationWithoutAMajority(t *testing.T) {
 	}
 }
 
-// The log names the version that one old server lacks.
-func TestOneServerTooOld(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p, log := s.process(), new(redistest.Log)
-		redistest.AsRedis60(p.clients[0].(*redis.Client))
-		m := p.mutex(warlock.WithLogger(log.Logger()))
-		for range 4 {
-			warmUp(t, m)
-		}
-		locktest.Contains(t, log.String(), "is not voting", "locks need Redis 6.2")
-	})
-}
-
-// On Redis 6.0, every call fails with an error that names the version needed.
-func TestRedisTooOld(t *testing.T) {
+// A quorum needs none of the newer options of commands.
+func TestOldServers(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process()
 		for _, client := range p.clients {
-			redistest.AsRedis60(client.(*redis.Client))
+			redistest.AsOldRedis(client.(*redis.Client))
 		}
-		for name, call := range p.calls() {
-			err := call(t.Context())
-			if err == nil || errors.Is(err, warlock.ErrUnavailable) {
-				t.Fatalf("%s: got %v, want a permanent error", name, err)
-			}
-			locktest.Contains(t, err.Error(), "locks need Redis 6.2")
-			s.wantOnlyFences(t)
+		warmUp(t, p.mutex())
+		s.wantOnlyFences(t)
+	})
+}
+
+// A reader that a waiting writer keeps from joining other readers is told so.
+func TestReaderBehindAWriter(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		reader, writer := s.process().reader(), s.process().mutex()
+		locktest.MustLock(t, reader)
+		written := start(t, writer.LockContext)
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := s.process().reader().LockContext(ctx)
+		if !errors.Is(err, warlock.ErrNotAcquired) {
+			t.Fatalf("got %v, want ErrNotAcquired", err)
 		}
+		locktest.Contains(t, err.Error(), "a writer is waiting")
+		locktest.MustUnlock(t, reader)
+		if err := <-written; err != nil {
+			t.Fatal(err)
+		}
+		writer.Unlock()
 	})
 }

@@ -56,9 +56,9 @@ func TestExitLeavesAVoteOnAMinority(t *testing.T) {
 	})
 }
 
-// A process's first lock waits for each frozen server. WithMaxWait leaves a try time for that, or
+// A process's first lock waits for each frozen server. WithMaxWait(0) leaves time for that, or
 // a program that tries only once would never get the lock.
-func TestMaxWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
+func TestNoWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		inBubble(t, func(t *testing.T, s servers) {
 			s = s.grow(t, size)
@@ -70,7 +70,7 @@ func TestMaxWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
 						link.Freeze()
 					}
 				}
-				m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.WithMaxWait(ms))
+				m := warlock.NewQuorumMutex(p.clients, key, time.Minute).WithMaxWait(0)
 				if locked, err := m.TryLockContext(t.Context()); !locked {
 					t.Fatalf("on %d %s servers: %v", size, state, err)
 				}
@@ -81,7 +81,7 @@ func TestMaxWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
 }
 
 // Tries that begin during the process's first lock have time for a frozen server too.
-func TestMaxWaitLeavesLaterTriesTimeForAMinority(t *testing.T) {
+func TestNoWaitLeavesLaterTriesTimeForAMinority(t *testing.T) {
 	for frozen := range 3 {
 		for _, delay := range []time.Duration{0, ms, 10 * ms, 300 * ms, 900 * ms} {
 			inBubble(t, func(t *testing.T, s servers) {
@@ -92,7 +92,7 @@ func TestMaxWaitLeavesLaterTriesTimeForAMinority(t *testing.T) {
 				p.links[frozen].Freeze()
 				var tries sync.WaitGroup
 				for _, key := range []string{"a", "b", "c", "d", "e", "f"} {
-					m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.WithMaxWait(ms))
+					m := warlock.NewQuorumMutex(p.clients, key, time.Minute).WithMaxWait(0)
 					tries.Go(func() {
 						if locked, err := m.TryLockContext(t.Context()); !locked {
 							t.Errorf("with server %d frozen and a delay of %v: %v", frozen, delay, err)
@@ -105,5 +105,23 @@ func TestMaxWaitLeavesLaterTriesTimeForAMinority(t *testing.T) {
 				tries.Wait()
 			})
 		}
+	}
+}
+
+// Tries whose limit is too short for that fail only until the process knows its servers.
+func TestShortTriesGetPastAMinority(t *testing.T) {
+	for frozen := range 3 {
+		inBubble(t, func(t *testing.T, s servers) {
+			warmUp(t, s.process().mutex())
+			p := s.process()
+			p.links[frozen].Freeze()
+			m := p.mutex().WithMaxWait(250 * ms)
+			for began := time.Now(); !m.TryLock(); time.Sleep(10 * ms) {
+				if time.Since(began) > 3*time.Second {
+					t.Fatalf("with server %d frozen, tries still fail", frozen)
+				}
+			}
+			m.Unlock()
+		})
 	}
 }

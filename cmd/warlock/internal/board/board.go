@@ -182,7 +182,7 @@ func (b *Board) read(ctx context.Context, since map[string]sightings) (Snapshot,
 }
 
 // inUse returns the keys of the locks that may have holders or waiters. The map
-// found gives each lock's queue key.
+// found gives each lock's queue key, or "" if that is unknown.
 func inUse(
 	ctx context.Context, client redis.UniversalClient, found map[string]string,
 ) (keys []string) {

@@ -41,25 +41,34 @@ func newScanner(pattern string) *scanner {
 		s.known, s.completed, s.singlePass = map[string]string{pattern: ""}, true, true
 		return s
 	}
-	// [fq]*e matches "fence" and "queue". A lock held through this library has a
+	// [fq]* matches "fence" and "queue". A lock held through this library has a
 	// fence key, and a lock with waiters has a queue key.
-	s.patterns = []string{"warlock:{" + pattern + "}:[fq]*e", pattern + ":warlock:[fq]*e"}
-	if pattern == "*" { // one pattern covers both forms, and is cheaper
-		s.patterns = []string{"*warlock*:[fq]*e"}
+	s.patterns = []string{"warlock:{" + pattern + "}:[fq]*e", pattern + ":warlock:[fq]*"}
+	if pattern == "*" { // one pattern covers all forms, and is cheaper
+		s.patterns = []string{"*warlock*:[fq]*"}
 	}
 	return s
 }
 
 // companion matches a fence or queue key. The lock's key is in braces, or is the
-// prefix if it has its own hash tag; see docs/design.md.
-var companion = regexp.MustCompile(
-	`(?s)^(?:warlock:\{(.+)\}|([^{]*\{[^}]+\}.*):warlock):(?:fence|queue)$`)
+// prefix if it has braces itself. The name may then end in a number; see docs/design.md.
+var companion = regexp.MustCompile(`(?s)^(?:` +
+	`(?:warlock:\{([^}]+)\}|([^{]*\{[^}]+\}.*):warlock):(?:fence|queue)|` +
+	`(.*\}.*):warlock:(?:fence|queue):\d{6})$`)
 
 // record records the lock that the fence or queue key name belongs to. The SCAN
 // patterns also find a few locks that do not match.
 func (s *scanner) record(name string) {
-	if m := companion.FindStringSubmatch(name); m != nil && Match(s.pattern, m[1]+m[2]) {
-		s.found[strings.Clone(m[1]+m[2])] = name[:len(name)-len("queue")] + "queue"
+	m := companion.FindStringSubmatch(name)
+	if m == nil {
+		return
+	}
+	key, queue := m[1]+m[2], name[:len(name)-len("queue")]+"queue"
+	if m[3] != "" { // the number of its queue is another
+		key, queue = m[3], ""
+	}
+	if Match(s.pattern, key) {
+		s.found[strings.Clone(key)] = queue
 	}
 }
 

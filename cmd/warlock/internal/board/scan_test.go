@@ -81,7 +81,7 @@ func TestExactKeyNeedsNoScan(t *testing.T) {
 // A lock's key is recovered from its auxiliary keys, whatever bytes it contains.
 func TestKeysOfAllKinds(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		want := []string{"a{b}c", "plain", "{tag}", "warlock", "x{"}
+		want := []string{"a{b}c", "plain", "{tag}", "warlock", "x{", "a}b", "a{}b}"}
 		if s.Mini == nil { // miniredis patterns do not match a newline
 			want = append(want, "k\n\xff")
 		}

@@ -200,7 +200,7 @@ func testWrongKeys(p *tab, on *redistest.Server) {
 		{"", "refused", "Refused: the key is missing."},
 		{"?key=%zz", "refused", "Refused: the address is malformed"},
 		{"?key=other", "refused", "Refused: the key other does not match the pattern lock:*."},
-		{"?key=lock:{}", "failed", "unusable key: the braces"},
+		{"?key=lock:{a}:warlock:queue", "failed", "unusable key"},
 		{"?key=lock:hash", "failed", `Redis: inspect "lock:hash": WRONGTYPE`},
 	} {
 		p.open(s.base + "/lock" + c.query)

@@ -27,6 +27,6 @@ local function grant(id, ttl, fence_ttl)
   if not granted then
     return 0
   end
-  redis.call('SET', FENCE, NOW, 'KEEPTTL')
+  redis.call('SET', FENCE, NOW, 'PX', string.format('%.0f', fence_ttl - age))
   return now
 end

@@ -7,7 +7,7 @@
 --   fence_ttl  how long the fence lives after the clock reaches its value (ms)
 --   reserve    how many tokens to reserve above this one; the fence is set to
 --              the highest
---   last_used  the last token, or nil to take it from the fence
+--   last_used  the last token, or nil or an error reply to take it from the fence
 -- An error is returned as the second result rather than raised, because the
 -- caller must first revoke its grant.
 local function next_token(fence_ttl, reserve, last_used)
@@ -15,11 +15,14 @@ local function next_token(fence_ttl, reserve, last_used)
   if reserve ~= '0' then
     highest, ttl = int(NOW + reserve), int(fence_ttl + math.ceil(reserve / 1000))
   end
-  local last = redis.pcall('SET', FENCE, highest, 'PX', ttl, 'GET')
+  local last = type(last_used) == 'string' and last_used or redis.pcall('GET', FENCE)
   if type(last) == 'table' then
-    return nil, {err = last.err .. ' (command SET)'}
+    return nil, {err = last.err .. ' (command GET)'}
   end
-  last = last_used or last
+  local failure = redis.pcall('SET', FENCE, highest, 'PX', ttl).err
+  if failure then
+    return nil, {err = failure .. ' (command SET)'}
+  end
   if not last or #last == #NOW and last < NOW then -- comparing strings is faster
     return NOW
   end

@@ -1,0 +1,148 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+type doCall = func(context.Context, contextCall) error
+
+const heldTTL = 3 * time.Second
+
+// eachDo runs test in a bubble for each call that runs a function under locktest.Key.
+func eachDo(t *testing.T, test func(*testing.T, *redistest.Server, doCall)) {
+	calls := map[string]func(*redistest.Server) doCall{
+		"TryDo": func(s *redistest.Server) doCall {
+			return func(ctx context.Context, fn contextCall) error {
+				_, err := locktest.NewMutex(s, heldTTL).TryDo(ctx, fn)
+				return err
+			}
+		},
+		"DoAll": func(s *redistest.Server) doCall {
+			k := locktest.NewKeyed(s, heldTTL)
+			return func(ctx context.Context, fn contextCall) error {
+				return k.DoAll(ctx, []string{"1", locktest.ID}, fn)
+			}
+		},
+		"Semaphore": func(s *redistest.Server) doCall {
+			return warlock.NewSemaphore(s.Client(), locktest.Key, 1, heldTTL).Do
+		},
+		"by key": func(s *redistest.Server) doCall {
+			client := s.Client()
+			return func(ctx context.Context, fn contextCall) error {
+				return warlock.Do(ctx, client, locktest.Key, heldTTL, fn)
+			}
+		},
+	}
+	for name, newLocker := range locktest.Lockers {
+		calls[name] = func(s *redistest.Server) doCall { return newLocker(s.Client(), heldTTL).Do }
+	}
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, call(s)) })
+		})
+	}
+}
+
+// The context outlasts the caller's deadline and the TTL, has the values, and ends with the call.
+func TestWhileHeldOutlastsTheCaller(t *testing.T) {
+	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+		var inner, held context.Context
+		mustMatch(t, do(deadlineIn(t, time.Second), func(ctx context.Context) error {
+			inner = context.WithValue(ctx, traceKey{}, "order 7")
+			held = warlock.WhileHeld(inner)
+			time.Sleep(2 * heldTTL)
+			if _, limited := held.Deadline(); limited || ctx.Err() == nil {
+				t.Errorf("it has a deadline: %v; the caller's context has ended: %v", limited, ctx.Err())
+			}
+			if held.Value(traceKey{}) != "order 7" || warlock.LeaseFrom(held) != warlock.LeaseFrom(ctx) {
+				t.Error("it lacks a value")
+			}
+			return errors.Join(context.Cause(held), warlock.WhileHeld(ctx).Err())
+		}), nil)
+		mustMatch(t, context.Cause(held), context.Canceled)
+		mustMatch(t, warlock.WhileHeld(inner).Err(), context.Canceled)
+	})
+}
+
+// A loss ends it, also after the caller has left. Do then reports the loss alone.
+func TestWhileHeldEndsWithTheLease(t *testing.T) {
+	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+		err := do(canceledIn(t, time.Millisecond), func(ctx context.Context) error {
+			held, cancel := context.WithTimeout(warlock.WhileHeld(ctx), heldTTL)
+			defer cancel()
+			s.Do("DEL", locktest.Key)
+			<-held.Done()
+			for _, c := range []context.Context{held, warlock.WhileHeld(ctx)} {
+				mustMatch(t, context.Cause(c), warlock.ErrLeaseLost)
+			}
+			return held.Err()
+		})
+		mustMatch(t, err, warlock.ErrLeaseLost)
+		mustNotMatch(t, err, context.Canceled)
+	})
+}
+
+func TestWhileHeldEndsWithAnEnclosingHold(t *testing.T) {
+	loseOuter := func(t *testing.T, s *redistest.Server, ctx context.Context) error {
+		return warlock.Do(ctx, s.Client(), "inner", heldTTL, func(ctx context.Context) error {
+			held, cancel := context.WithTimeout(warlock.WhileHeld(ctx), heldTTL)
+			defer cancel()
+			s.Do("DEL", locktest.Key)
+			<-held.Done()
+			return context.Cause(held)
+		})
+	}
+	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+		_ = do(t.Context(), func(ctx context.Context) error {
+			mustMatch(t, loseOuter(t, s, context.WithoutCancel(ctx)), warlock.ErrLeaseLost)
+			return nil
+		})
+	})
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l := mustAcquire(t, s.Client())
+		mustMatch(t, loseOuter(t, s, l.Context()), warlock.ErrLeaseLost)
+		wantRelease(t, l, warlock.ErrLeaseLost)
+	})
+}
+
+// A job may keep the values of a call that has returned, as for tracing.
+func TestWhileHeldIgnoresAFinishedCall(t *testing.T) {
+	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+		var job context.Context
+		mustMatch(t, do(t.Context(), func(ctx context.Context) error {
+			job = context.WithoutCancel(ctx)
+			return nil
+		}), nil)
+		work := func(ctx context.Context) error { return warlock.WhileHeld(ctx).Err() }
+		mustMatch(t, do(job, work), nil)
+	})
+}
+
+// Readers share a lease, but the context of each ends with its own call.
+func TestWhileHeldEndsWithItsOwnReader(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, heldTTL)
+		mustMatch(t, rw.RDo(t.Context(), func(ctx context.Context) error {
+			var other context.Context
+			mustMatch(t, rw.RDo(t.Context(), func(ctx context.Context) error {
+				other = warlock.WhileHeld(ctx)
+				return nil
+			}), nil)
+			mustMatch(t, other.Err(), context.Canceled)
+			return warlock.WhileHeld(ctx).Err()
+		}), nil)
+	})
+}
+
+func TestWhileHeldOutsideAnyLock(t *testing.T) {
+	if ctx := t.Context(); warlock.WhileHeld(ctx) != ctx {
+		t.Error("got another context")
+	}
+}
