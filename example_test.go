@@ -224,7 +224,6 @@ func ExampleMutex_Do() {
 	// error: <nil>
 }
 
-// The error says whether the lock is busy or Redis is down.
 // A shutdown ends the wait for the next order, but not the work on this one.
 func ExampleWhileHeld() {
 	server, err := miniredis.Run() // or any Redis
@@ -289,6 +288,7 @@ func ExampleMutex_WithMaxWait() {
 	// Output: busy: true
 }
 
+// The error says whether the lock is busy or Redis is down.
 func ExampleMutex_LockContext() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {

@@ -46,7 +46,7 @@ func (o *observer) details(e warlock.Event) (all []attribute.KeyValue) {
 		all = append(all, ownerKey.String(strings.ToValidUTF8(e.Owner, "\uFFFD")))
 	}
 	if o.keys {
-		all = append(all, lockKey.String(e.Key))
+		all = append(all, lockKey.String(strings.ToValidUTF8(e.Key, "\uFFFD")))
 	}
 	return all
 }

@@ -110,6 +110,7 @@ func TestFailedWaitSpan(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const key = "lock:\xff" // an exporter would reject invalid UTF-8
 				r := newRecorder(t, opts...)
 				lock(t, warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7")))
 				m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(r))
@@ -124,7 +125,7 @@ func TestFailedWaitSpan(t *testing.T) {
 				}
 				text := "canceled"
 				if opts != nil {
-					want["key"], text = key, err.Error()
+					want["key"], text = "lock:\uFFFD", err.Error()
 				}
 				span := r.onlySpan(want)
 				if span.Status.Code != codes.Error || span.Status.Description != text {

@@ -205,7 +205,6 @@ func ExampleRedis_Down() {
 	// Output: unavailable: true
 }
 
-// A holder survives an outage that is shorter than its TTL.
 func ExampleRedis_Freeze() {
 	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
@@ -218,6 +217,7 @@ func ExampleRedis_Freeze() {
 	// Output: unavailable: true
 }
 
+// A holder survives an outage that is shorter than its TTL.
 func ExampleRedis_Up() {
 	t := new(fakeT) // stands in for *testing.T
 	defer t.end()

@@ -72,8 +72,9 @@ func TestFreezeMakesATryWait(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		const limit, cleanup = 250 * time.Millisecond, 100 * time.Millisecond
 		m := warlock.NewMutex(r.Client(), key, ttl)
-		m.Lock()
-		m.Unlock()
+		if err := m.Do(t.Context(), context.Cause); err != nil { // connects
+			t.Fatal(err)
+		}
 		r.Freeze()
 		start := time.Now()
 		_, err := m.WithMaxWait(limit).TryLockContext(t.Context())

@@ -161,13 +161,14 @@ func (r *Redis) Down() { r.network.set(down) }
 // timeout. Use it to test that a fast path has one. Leases continue to expire. After
 // Up, the server runs the requests that it has received meanwhile.
 //
-// With [Start], a try waits in real time, so test one without a timeout in a [Bubble].
+// With [Start], the limit of a try is real time, and that of a wait ends only in
+// [Redis.Advance]. In a [Bubble], neither takes real time.
 func (r *Redis) Freeze() { r.network.set(frozen) }
 
-// Up ends the outage started by [Redis.Down] or [Redis.Freeze]. Locks retry failed requests after a
-// delay, so call [Redis.Advance] afterwards: a sixth of the TTL for a failed
-// renewal, or 4 seconds for a waiter. A failed release is retried in real time,
-// which Advance does not affect; use [Bubble] to test that.
+// Up ends the outage started by [Redis.Down] or [Redis.Freeze]. Locks retry failed
+// requests after a delay, so call [Redis.Advance] afterwards: a sixth of the TTL for
+// a failed renewal, or 4 seconds for a waiter. A failed release is retried in real
+// time, which Advance does not affect; use [Bubble] to test that.
 //
 // Up does nothing if Redis is already up.
 func (r *Redis) Up() { r.network.set(up) }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -48,6 +49,7 @@ func TestOnACluster(t *testing.T) {
 			d.waiting(t, key)
 		}
 	})
+	run("killed subscriptions", d.resubscribeOnEachMaster)
 	run("Keyed", d.hammerKeyed)
 	run("tag in the key", func(t *testing.T) { d.everyCallWithAPrefix(t, "app:", "%s:{%d}") })
 	run("tag in the prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "{app}:", "%s:%d") })
@@ -58,6 +60,25 @@ func TestOnACluster(t *testing.T) {
 	}
 	run("moving slot without ASKING", d.renewWithoutASKING)
 	run("new client in a moving slot", d.extendInMovingSlot)
+}
+
+// resubscribeOnEachMaster checks that a client stays subscribed on each master on which it waits.
+func (d deployment) resubscribeOnEachMaster(t *testing.T) {
+	holder, waiter := d.client(t), d.client(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	var waits sync.WaitGroup
+	for _, key := range []string{"a", "b"} {
+		m := warlock.NewMutex(holder, key, locktest.LongTTL)
+		locktest.Lock(t, m)
+		defer m.Unlock()
+		waits.Go(func() { _ = warlock.NewMutex(waiter, key, locktest.LongTTL).LockContext(ctx) })
+	}
+	for _, s := range slices.Concat(d.masters, d.masters) {
+		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) > 0 }, "it subscribes")
+		s.Do("CLIENT", "KILL", "TYPE", "pubsub")
+	}
+	cancel()
+	waits.Wait()
 }
 
 // A process that is killed while it waits delays nobody, whichever master has the lock.

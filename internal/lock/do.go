@@ -69,18 +69,15 @@ func (s *section) run(fn, unlock func(context.Context) error) (err error) {
 		s.end(cause)
 		cancel(cause)
 	}
-	bindings := make([]*lease.Binding, len(s.holds))
-	for i, h := range s.holds {
-		h.exposed.Store(true)
-		bindings[i] = h.bind(end)
-		if bindings[i] == nil {
-			end(context.Cause(h.Context()))
-		}
+	bindings := bindAll(s.holds, end)
+	outer := s.outerHolds()
+	var outerBindings []*lease.Binding
+	if outer != nil {
+		outerBindings = bindAll(outer, s.onOuterEnd)
 	}
 	defer func() {
-		for i, h := range s.holds {
-			h.grant.lease.Unbind(bindings[i])
-		}
+		unbindAll(s.holds, bindings)
+		unbindAll(outer, outerBindings)
 		canceledByLoss := errors.Is(context.Cause(ctx), ErrLeaseLost) || s.hasReportedLoss()
 		end(context.Canceled)
 		s.returned.Store(true)
@@ -93,6 +90,25 @@ func (s *section) run(fn, unlock func(context.Context) error) (err error) {
 		}
 	}()
 	return fn(ctx)
+}
+
+// bindAll has end called whenever one of the holds ends, or at once if one has.
+func bindAll(holds []*Hold, end context.CancelCauseFunc) []*lease.Binding {
+	bindings := make([]*lease.Binding, len(holds))
+	for i, h := range holds {
+		h.exposed.Store(true)
+		bindings[i] = h.bind(end)
+		if bindings[i] == nil {
+			end(context.Cause(h.Context()))
+		}
+	}
+	return bindings
+}
+
+func unbindAll(holds []*Hold, bindings []*lease.Binding) {
+	for i, h := range holds {
+		h.grant.lease.Unbind(bindings[i])
+	}
 }
 
 // unlockHolds calls unlock. It returns an error if a lease was lost or a lock was not held, and

@@ -5,11 +5,13 @@ import (
 	"time"
 )
 
-// A MaxWait limits how long a call waits for a lock. The zero value is no limit.
+// A MaxWait limits how long a call waits for a lock. It is positive, or one of the constants.
 type MaxWait time.Duration
 
-// NoWait makes a call try once instead of waiting.
-const NoWait MaxWait = -1
+const (
+	noLimit MaxWait = 0
+	NoWait  MaxWait = -1 // a call tries once instead of waiting
+)
 
 // NewMaxWait returns the limit d. Less than a millisecond leaves no time for a request.
 func NewMaxWait(d time.Duration) MaxWait {
@@ -40,7 +42,7 @@ const (
 func (c caller) tryTimeout() time.Duration {
 	timeout := c.attemptTimeout()
 	switch c.maxWait {
-	case 0:
+	case noLimit:
 		return timeout
 	case NoWait:
 		trips := min(noWaitRoundTrips*c.cfg.group.acquireLatency(), noWaitTimeout)

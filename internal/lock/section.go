@@ -17,9 +17,9 @@ type section struct {
 	holds []*Hold
 	outer *section // nil if no other encloses it
 
-	// lease is the result of HoldFrom. If it is nil, it still hides those of the outer sections,
+	// visible is the result of HoldFrom. If it is nil, it still hides those of the outer sections,
 	// whose tokens belong to other keys.
-	lease *Hold
+	visible *Hold
 
 	returned atomic.Bool // the function of its Do has returned
 
@@ -46,12 +46,12 @@ func sectionOf(ctx context.Context) *section {
 }
 
 // newSection returns the section of a call under ctx that has got holds.
-func newSection(ctx context.Context, holds []*Hold, lease *Hold) *section {
+func newSection(ctx context.Context, holds []*Hold, visible *Hold) *section {
 	outer := sectionOf(ctx)
 	for outer != nil && outer.returned.Load() && ctx.Err() == nil { // ctx has only kept its values
 		outer = outer.outer
 	}
-	return &section{Context: ctx, holds: holds, outer: outer, lease: lease}
+	return &section{Context: ctx, holds: holds, outer: outer, visible: visible}
 }
 
 // holdSection returns the section for h's own context, which is ctx. That has no values, and ends
@@ -63,7 +63,7 @@ func holdSection(ctx context.Context, h *Hold) *section {
 // HoldFrom returns the Hold in a context that Do or TryDo has passed to fn, or nil.
 func HoldFrom(ctx context.Context) *Hold {
 	if s := sectionOf(ctx); s != nil {
-		return s.lease
+		return s.visible
 	}
 	return nil
 }
@@ -78,20 +78,33 @@ func WhileHeld(ctx context.Context) context.Context {
 	return withValues{Context: s.whileHeld(), values: &ctx}
 }
 
-// whileHeld returns a context without values that ends with s or an outer section. s may be nil.
+// whileHeld returns a context without values that ends with s.
 func (s *section) whileHeld() context.Context {
-	if s == nil {
-		return context.Background()
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held == nil {
-		s.held, s.cancelHeld = context.WithCancelCause(s.outer.whileHeld())
+		s.held, s.cancelHeld = context.WithCancelCause(context.Background())
 		if s.cause != nil {
 			s.cancelHeld(s.cause)
 		}
 	}
 	return s.held
+}
+
+// outerHolds returns the holds of all sections that enclose s.
+func (s *section) outerHolds() (holds []*Hold) {
+	for outer := s.outer; outer != nil; outer = outer.outer {
+		holds = append(holds, outer.holds...)
+	}
+	return holds
+}
+
+// onOuterEnd handles the end of one of those. An unlock has first canceled the outer context. If s
+// has not noticed that, it is a job that was detached so as to outlive the outer call.
+func (s *section) onOuterEnd(cause error) {
+	if errors.Is(cause, ErrLeaseLost) || s.Err() != nil {
+		s.end(cause)
+	}
 }
 
 // end ends s, unless it has ended before.

@@ -112,16 +112,30 @@ func TestWhileHeldEndsWithAnEnclosingHold(t *testing.T) {
 	})
 }
 
-// A job may keep the values of a call that has returned, as for tracing.
-func TestWhileHeldIgnoresAFinishedCall(t *testing.T) {
+// A goroutine that is still working when the enclosing call returns is stopped, unless it was
+// detached from that call.
+func TestWhileHeldOfAJob(t *testing.T) {
 	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
-		var job context.Context
+		client := s.Client()
+		job := func(ctx context.Context, key string) <-chan error {
+			return locktest.Go(func() error {
+				return warlock.Do(ctx, client, key, heldTTL, func(ctx context.Context) error {
+					time.Sleep(2 * time.Second)
+					return warlock.WhileHeld(ctx).Err()
+				})
+			})
+		}
+		var attached, detached <-chan error
+		var values context.Context
 		mustMatch(t, do(t.Context(), func(ctx context.Context) error {
-			job = context.WithoutCancel(ctx)
+			values = context.WithoutCancel(ctx)
+			attached, detached = job(ctx, "attached"), job(values, "detached")
+			time.Sleep(time.Second)
 			return nil
 		}), nil)
-		work := func(ctx context.Context) error { return warlock.WhileHeld(ctx).Err() }
-		mustMatch(t, do(job, work), nil)
+		mustMatch(t, <-attached, context.Canceled)
+		mustMatch(t, <-detached, nil)
+		mustMatch(t, <-job(values, "later"), nil)
 	})
 }
 

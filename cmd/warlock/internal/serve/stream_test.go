@@ -110,9 +110,9 @@ func TestStreamsReportUnusableKeys(t *testing.T) {
 		if v := news[listView](s.watch(""), 0); len(v.Locks) != 1 || v.Error == "" || v.Old {
 			t.Errorf("with a list in place of a lock: %+v", v)
 		}
-		v := news[lockView](s.watch("?key="+ref("{}a")), 0)
+		v := news[lockView](s.watch("?key="+ref("{a}:warlock:queue")), 0)
 		if !strings.HasPrefix(v.Error, "unusable key") {
-			t.Errorf("with an empty hash tag: %+v", v)
+			t.Errorf("with the name of a queue: %+v", v)
 		}
 		if resp := s.do("GET", "/events?key=%zz", ""); resp.StatusCode != http.StatusBadRequest {
 			t.Errorf("a broken query: %s", resp.Status)
