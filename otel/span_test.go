@@ -131,7 +131,7 @@ func TestFailedWaitSpan(t *testing.T) {
 				if span.Status.Code != codes.Error || span.Status.Description != text {
 					t.Errorf("the status is %v", span.Status)
 				}
-				if all := fmt.Sprint(span); strings.Contains(all, key) != (opts != nil) {
+				if all := fmt.Sprint(span); strings.Contains(all, "lock:") != (opts != nil) {
 					t.Errorf("the span is %s", all)
 				}
 			})

@@ -69,15 +69,15 @@ func (s *section) run(fn, unlock func(context.Context) error) (err error) {
 		s.end(cause)
 		cancel(cause)
 	}
-	bindings := bindAll(s.holds, end)
 	outer := s.outerHolds()
-	var outerBindings []*lease.Binding
+	bindings := make([]*lease.Binding, len(s.holds)+len(outer))
+	bindAll(s.holds, bindings, end)
 	if outer != nil {
-		outerBindings = bindAll(outer, s.onOuterEnd)
+		bindAll(outer, bindings[len(s.holds):], s.onOuterEnd)
 	}
 	defer func() {
 		unbindAll(s.holds, bindings)
-		unbindAll(outer, outerBindings)
+		unbindAll(outer, bindings[len(s.holds):])
 		canceledByLoss := errors.Is(context.Cause(ctx), ErrLeaseLost) || s.hasReportedLoss()
 		end(context.Canceled)
 		s.returned.Store(true)
@@ -92,9 +92,9 @@ func (s *section) run(fn, unlock func(context.Context) error) (err error) {
 	return fn(ctx)
 }
 
-// bindAll has end called whenever one of the holds ends, or at once if one has.
-func bindAll(holds []*Hold, end context.CancelCauseFunc) []*lease.Binding {
-	bindings := make([]*lease.Binding, len(holds))
+// bindAll has end called whenever one of the holds ends, or at once if one has. It fills in
+// bindings.
+func bindAll(holds []*Hold, bindings []*lease.Binding, end context.CancelCauseFunc) {
 	for i, h := range holds {
 		h.exposed.Store(true)
 		bindings[i] = h.bind(end)
@@ -102,7 +102,6 @@ func bindAll(holds []*Hold, end context.CancelCauseFunc) []*lease.Binding {
 			end(context.Cause(h.Context()))
 		}
 	}
-	return bindings
 }
 
 func unbindAll(holds []*Hold, bindings []*lease.Binding) {
