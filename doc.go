@@ -14,7 +14,7 @@
 //   - [Mutex.TryLock] does not wait.
 //   - [Mutex.LockContext] limits the wait, and returns errors.
 //   - [Mutex.Do] runs a function, and cancels its context if the lock is lost.
-//     With [WhileHeld], a shutdown or a deadline does not.
+//     With [WhileHeld], the work outlasts the caller's cancellation and deadline.
 //   - [Mutex.WithMaxWait] limits the wait of one call, but not its work.
 //
 // An [RWMutex] admits many readers or one writer, and a [Semaphore] up to n

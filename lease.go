@@ -33,7 +33,8 @@ func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx))
 // It is canceled when the function returns, or when a lease of that call is lost. After
 // a loss, its [context.Cause] is [ErrLeaseLost]. If the call was made under another lock's
 // context, it also ends when that lock is lost or unlocked. But a job that was detached
-// with [context.WithoutCancel] outlives that unlock.
+// with [context.WithoutCancel] outlives that unlock, unless its own context has
+// ended by then.
 //
 // Outside any lock, WhileHeld returns ctx.
 func WhileHeld(ctx context.Context) context.Context { return lock.WhileHeld(ctx) }

@@ -66,18 +66,26 @@ func RunHolding(ctx context.Context, holds []*Hold, fn, unlock func(context.Cont
 func (s *section) run(fn, unlock func(context.Context) error) (err error) {
 	ctx, cancel := context.WithCancelCause(s)
 	end := func(cause error) {
-		s.end(cause)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.endLocked(cause)
 		cancel(cause)
 	}
-	outer := s.outerHolds()
-	bindings := make([]*lease.Binding, len(s.holds)+len(outer))
-	bindAll(s.holds, bindings, end)
-	if outer != nil {
-		bindAll(outer, bindings[len(s.holds):], s.onOuterEnd)
+	bindings := make([]*lease.Binding, len(s.holds))
+	for i, h := range s.holds {
+		h.exposed.Store(true)
+		bindings[i] = h.bind(end)
+		if bindings[i] == nil {
+			end(context.Cause(h.Context()))
+		}
+	}
+	if s.outer != nil {
+		defer s.followOuter()()
 	}
 	defer func() {
-		unbindAll(s.holds, bindings)
-		unbindAll(outer, bindings[len(s.holds):])
+		for i, h := range s.holds {
+			h.grant.lease.Unbind(bindings[i])
+		}
 		canceledByLoss := errors.Is(context.Cause(ctx), ErrLeaseLost) || s.hasReportedLoss()
 		end(context.Canceled)
 		s.returned.Store(true)
@@ -90,24 +98,6 @@ func (s *section) run(fn, unlock func(context.Context) error) (err error) {
 		}
 	}()
 	return fn(ctx)
-}
-
-// bindAll has end called whenever one of the holds ends, or at once if one has. It fills in
-// bindings.
-func bindAll(holds []*Hold, bindings []*lease.Binding, end context.CancelCauseFunc) {
-	for i, h := range holds {
-		h.exposed.Store(true)
-		bindings[i] = h.bind(end)
-		if bindings[i] == nil {
-			end(context.Cause(h.Context()))
-		}
-	}
-}
-
-func unbindAll(holds []*Hold, bindings []*lease.Binding) {
-	for i, h := range holds {
-		h.grant.lease.Unbind(bindings[i])
-	}
 }
 
 // unlockHolds calls unlock. It returns an error if a lease was lost or a lock was not held, and

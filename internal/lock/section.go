@@ -68,8 +68,8 @@ func HoldFrom(ctx context.Context) *Hold {
 	return nil
 }
 
-// WhileHeld returns a context with the values of ctx that ends only with the section of ctx, or
-// with one that encloses it. It returns ctx if that is in no section.
+// WhileHeld returns a context with the values of ctx that ends only with the section of ctx.
+// It returns ctx if that is in no section.
 func WhileHeld(ctx context.Context) context.Context {
 	s := sectionOf(ctx)
 	if s == nil {
@@ -91,26 +91,29 @@ func (s *section) whileHeld() context.Context {
 	return s.held
 }
 
-// outerHolds returns the holds of all sections that enclose s.
-func (s *section) outerHolds() (holds []*Hold) {
-	for outer := s.outer; outer != nil; outer = outer.outer {
-		holds = append(holds, outer.holds...)
+// followOuter makes s end with the section that encloses it, until stop is called.
+func (s *section) followOuter() (stop func() bool) {
+	held := s.outer.whileHeld()
+	if held.Err() != nil {
+		s.onOuterEnd() // before the function starts
 	}
-	return holds
+	return context.AfterFunc(held, s.onOuterEnd)
 }
 
-// onOuterEnd handles the end of one of those. An unlock has first canceled the outer context. If s
-// has not noticed that, it is a job that was detached so as to outlive the outer call.
-func (s *section) onOuterEnd(cause error) {
+// onOuterEnd ends s, unless the outer section has ended normally and has not canceled s. Then s is
+// a job that was detached so as to outlive it.
+func (s *section) onOuterEnd() {
+	// This waits for the outer mutex, and so until the outer function's context is canceled too.
+	cause := context.Cause(s.outer.whileHeld())
 	if errors.Is(cause, ErrLeaseLost) || s.Err() != nil {
-		s.end(cause)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.endLocked(cause)
 	}
 }
 
-// end ends s, unless it has ended before.
-func (s *section) end(cause error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// endLocked ends s, unless it has ended before.
+func (s *section) endLocked(cause error) {
 	if s.cause == nil {
 		s.cause = cause
 	}

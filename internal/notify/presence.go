@@ -31,7 +31,8 @@ func (r *registration) showPresence() {
 }
 
 // servePresence runs one subscription on master. If that ends, the waiters there retry: at once,
-// because master may have dropped them, and again when their refusal may start the next one.
+// because master may have dropped them, and again after presencePause, so that a refusal starts the
+// next one. If it could not subscribe, that is left to their regular requests.
 func (sub *Subscriber) servePresence(s *session, master driver.Server) {
 	hasSubscribed := sub.stayPresent(s, master)
 	if hasSubscribed {

@@ -160,3 +160,21 @@ func TestWhileHeldOutsideAnyLock(t *testing.T) {
 		t.Error("got another context")
 	}
 }
+
+// The loss of the outermost of several nested locks reaches the innermost call.
+func TestWhileHeldThreeDeep(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, heldTTL)
+		work := func(ctx context.Context) error {
+			s.Do("DEL", locktest.Key)
+			time.Sleep(heldTTL)
+			mustMatch(t, context.Cause(warlock.WhileHeld(ctx)), warlock.ErrLeaseLost)
+			return nil
+		}
+		for _, id := range []string{"inner", "middle", locktest.ID} {
+			inner := work
+			work = func(ctx context.Context) error { return k.Do(context.WithoutCancel(ctx), id, inner) }
+		}
+		mustMatch(t, work(t.Context()), warlock.ErrLeaseLost)
+	})
+}
