@@ -27,6 +27,8 @@ local function grant(id, ttl, fence_ttl)
   if not granted then
     return 0
   end
-  redis.call('SET', FENCE, NOW, 'PX', string.format('%.0f', fence_ttl - age))
+  if redis.pcall('SET', FENCE, NOW, 'KEEPTTL').err then -- Redis 5 has only the slower way
+    redis.call('SET', FENCE, NOW, 'PX', string.format('%.0f', fence_ttl - age))
+  end
   return now
 end
