@@ -24,7 +24,10 @@ func distantSemaphore(
 	t *testing.T, s *redistest.Server, n int, opts ...warlock.Option,
 ) (*warlock.Semaphore, *redistest.Link) {
 	link := new(redistest.Link)
-	client := link.Client(s, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 32, 32 })
+	client := link.Client(s, func(o *redis.Options) {
+		o.PoolSize, o.PipelinePoolSize = 32, 32
+		o.PipelineMinIdleConns = 32 // or the scheduler would decide whether a batch waits for a dial
+	})
 	wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
 	link.InjectFaults(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.NoFault })
 	return warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL, opts...), link
