@@ -99,11 +99,14 @@ func (s *server) watchRenewals(key int, renewals []script) {
 	}
 }
 
-// renewedLocked returns the IDs that s must have, because it has renewed them.
+// renewedLocked returns the IDs that s must have, because it has renewed them. An ID that no caller
+// has had may still return its vote: its renewal was the extension to a minimum hold, and may fail.
 func (s *server) renewedLocked(key int) []string {
 	renewed := s.invariants.memoLocked(s, key).renewed
 	maps.DeleteFunc(renewed, func(id string, until time.Time) bool {
-		return s.invariants.released[id] || time.Now().After(until)
+		_, has := s.leases(key)[id]
+		returned := !has && len(s.invariants.users[id]) == 0
+		return returned || s.invariants.released[id] || time.Now().After(until)
 	})
 	return slices.Sorted(maps.Keys(renewed))
 }
