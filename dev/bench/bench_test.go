@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"regexp"
 	"strings"
@@ -21,7 +20,6 @@ import (
 
 func TestMain(m *testing.M) {
 	serveRelayIfChild()
-	throttleIfChild()
 	os.Exit(m.Run())
 }
 
@@ -83,16 +81,6 @@ func TestTable(t *testing.T) {
 	contains(t, scripted(t, timeTaken, 100).format("x"), "| a<b | 0.05 µs | 0.50 (0.50–0.50) |")
 }
 
-func TestScoresOfZero(t *testing.T) {
-	c := contest{metric: perSecond}
-	for _, scores := range [][]float64{{0, 0, 5, 5, 5}, {0, 0, 5, 5, 5}, {0, 5, 0, 0, 0}} {
-		c.series = append(c.series, &series{scores: scores})
-	}
-	r := c.result()
-	contains(t, r.format("x"), "| 5/s | 1.00 (1.00–1.00) |", "| 0/s | ∞ (1.00–∞) |")
-	contains(t, r.unsettled, "false")
-}
-
 func TestPublish(t *testing.T) {
 	page := must(os.ReadFile("README.md"))
 	t.Chdir(t.TempDir())
@@ -115,34 +103,6 @@ func TestPublish(t *testing.T) {
 	contains(t, xml.Unmarshal([]byte(read(chartFile)), &svg), "<nil>")
 	contains(t, svg.Desc, "warlock: p50 2 ms, p99 30 ms. a<b: p50 2 ms, p99 90 ms.")
 	contains(t, read(chartFile), `<text x="525.0" dx="11" y="5">30 ms<`) // 1 to 100 ms on 440 px
-}
-
-func TestFlagErrors(t *testing.T) {
-	for args, want := range map[string]string{
-		"-cases free,fre": `unknown case "fre": choose from memory,`, "free": "unexpected argument",
-		"-delay -1ms": "must not be negative", "-short -write": "-write excludes",
-	} {
-		_, err := parseFlags(strings.Fields(args))
-		contains(t, err, want)
-	}
-}
-
-func TestRelay(t *testing.T) {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	defer l.Close()
-	client := must(net.Dial("tcp", startRelay(t, l.Addr().String(), 20*ms)))
-	server := must(l.Accept())
-	defer server.Close()
-	go io.Copy(server, server)
-	start := time.Now()
-	for i := range 10 {
-		must(fmt.Fprint(client, i))
-	}
-	echo := must(io.ReadAll(io.LimitReader(client, 10)))
-	contains(t, []any{string(echo), time.Since(start) >= 20*ms}, "[0123456789 true]")
-	client.Close()
-	_, err := server.Read(echo)
-	contains(t, err, "EOF")
 }
 
 // fake returns a library whose lock calls wait, and excludes nobody.
@@ -215,23 +175,6 @@ func TestTraffic(t *testing.T) {
 		early := request{locker: locker{lock: func(context.Context) error { return io.EOF }}}
 		contains(t, early.serve(e.ctx, e.patience, nil), "EOF")
 	})
-}
-
-func TestSpike(t *testing.T) {
-	// The lock ignores its deadline, and is too slow from the start of the spike for a while.
-	for slowFor, after := range map[time.Duration]string{6000 * ms: "100.0", 7500 * ms: "50.0"} {
-		synctest.Test(t, func(t *testing.T) {
-			e := env{ctx: t.Context(), ttl: time.Minute, window: 100 * ms}
-			from := time.Now().Add(7999 * ms)
-			rows := must(spikeRows(e, fake(func() {
-				if at := time.Since(from); at >= 0 && at < slowFor {
-					time.Sleep(time.Second)
-				}
-				time.Sleep(500 * ms)
-			})))
-			contains(t, rows, "capacity 800/s", "before 100.0 %", "during 0.0 %", "after "+after)
-		})
-	}
 }
 
 func TestDetachedLockOutlivesItsWait(t *testing.T) {

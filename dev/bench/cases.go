@@ -53,8 +53,6 @@ var cases = []benchCase{
 	{"memory", measureMemory},
 	{"held", measureHeld},
 	{"parked", measureParked},
-	{"spike", spikes(keyedPeer, warlockMutexEach, redsyncSlow,
-		redislockEvery("redislock", 50*ms), detached(rueidisRetrying(time.Hour)))},
 	{"everyday", everyday(warlockKeyedDo, redislockEvery("redislock", ms), rueidisLock, noLock)},
 	{"free", rates(alone, mutexes...)},
 	{"contended", rates(load{clients: 8, goroutines: 1}, mutexes...)},

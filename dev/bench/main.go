@@ -33,7 +33,6 @@ type config struct {
 
 func main() {
 	serveRelayIfChild()
-	throttleIfChild()
 	cfg, err := parseFlags(os.Args[1:])
 	if err == nil {
 		err = run(cfg, os.Stdout)
