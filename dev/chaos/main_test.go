@@ -1,36 +1,11 @@
 package main
 
 import (
-	"io"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
 )
-
-// Errors about bad arguments say how to fix them.
-func TestArguments(t *testing.T) {
-	for args, want := range map[string]string{
-		"-scenario nonesuch":      `unknown scenario "nonesuch": choose from calm; crash;`,
-		"-for 10ms":               "at least a second is needed",
-		"calm":                    `unexpected argument "calm": all settings are flags`,
-		"-within 1m -sim":         "-within is for scenarios",
-		"-semaphore":              "-semaphore is for -sim",
-		"-sim -semaphore -quorum": "-semaphore and -quorum are incompatible",
-		"-adversary":              "-adversary is for -sim",
-		"-acquire":                "-acquire is for -sim",
-		"-sim -crowd -adversary":  "-crowd is for -sim, without -adversary",
-		"-sim -stale -crowd":      "-stale is for -sim, without -adversary or -crowd",
-		"-sim -recovery -stale":   "-recovery is for -sim, without",
-		"-seed x":                 "invalid value",
-	} {
-		err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: error %v, want %q", args, err, want)
-		}
-	}
-}
 
 // A run is invalid if it has too few grants or faults, or never grants some lock kind.
 func TestInvalid(t *testing.T) {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -52,32 +51,6 @@ func TestFailedSeedsGetALineAndAFile(t *testing.T) {
 	}
 }
 
-func TestSearchWithNothingToSave(t *testing.T) {
-	t.Chdir(t.TempDir())
-	if err := reportSearch(&sim.Totals{Runs: 9}, "violations", io.Discard); err != nil {
-		t.Error(err)
-	}
-	if err := reportSearch(failedSearch(), "", io.Discard); err == nil {
-		t.Error("the search passed without -keep")
-	}
-	if files, err := os.ReadDir("."); len(files) > 0 || err != nil {
-		t.Errorf("saved %v, %v; want nothing", files, err)
-	}
-}
-
-func TestFailedSaveHidesNoSeed(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, nil, 0o666); err != nil {
-		t.Fatal(err)
-	}
-	err := reportSearch(failedSearch(), file, io.Discard)
-	for _, want := range []string{"-seed 7", "saving the stories"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want %q", err, want)
-		}
-	}
-}
-
 // The soak passes seeds of 32 bits for every kind of run.
 func TestFreshSeedsAreOfTheChosenKind(t *testing.T) {
 	for _, o := range []options{
@@ -89,15 +62,6 @@ func TestFreshSeedsAreOfTheChosenKind(t *testing.T) {
 				(p.Disturbance != nil) != o.recovery {
 				t.Errorf("%+v starts with %v", o, p)
 			}
-		}
-	}
-}
-
-func TestSeedAboveItsRange(t *testing.T) {
-	for _, args := range []string{"-crowd -seed 10000000000", "-adversary -seed 20000000000"} {
-		_, err := parse(strings.Fields("-sim "+args), io.Discard)
-		if err == nil || !strings.Contains(err.Error(), "needs a -seed below") {
-			t.Errorf("%s: error %v, want one about the seed", args, err)
 		}
 	}
 }

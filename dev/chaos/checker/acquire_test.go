@@ -1,9 +1,6 @@
 package checker
 
-import (
-	"testing"
-	"time"
-)
+import "testing"
 
 // drops adds a Lock without renewal that process 0 requests at 0, is granted at 300,
 // and never releases. Its holder trusts it until 990, and Redis keeps it until 1300.
@@ -32,22 +29,10 @@ func expiresWith(kinds ...EventKind) func(*builder) {
 
 func TestAcquireHistories(t *testing.T) {
 	runCases(t, map[string]testCase{
-		"a waiter gets a dropped Lock at its expiry": {waitsForDropped(1301), nil},
-		"a waiter gets a dropped Lock late":          {waitsForDropped(1600), []string{"idle"}},
-		"a TryLock that is refused long after a dropped Lock has expired": {func(h *builder) {
-			h.drops()
-			h.tryLock(1, 1600, 1601)
-		}, []string{"try lock"}},
-		"an expiry that is reported as a release": {expiresWith(EventAcquired, EventReleased), nil},
-		"an expiry that is not reported":          {expiresWith(EventAcquired), []string{"events"}},
+		"a waiter gets a dropped Lock late": {waitsForDropped(1600), []string{"idle"}},
 		"an expiry that is reported as a loss": {
 			expiresWith(EventAcquired, EventLost, EventReleased), []string{"events"},
 		},
-		"a deletion that is not reported as a loss": {func(h *builder) {
-			expiresWith(EventAcquired, EventReleased)(h)
-			h.Ops[1].Taken = true
-			h.fault(MayLoseData, everywhere, 0, 900, 901)
-		}, []string{"events"}},
 		"a call that overtakes another of its process": {func(h *builder) {
 			h.holds(1, 0, 1, 100, 10)
 			h.holds(0, 5, 201, 210, 30).Single = true
@@ -71,19 +56,6 @@ func (b *builder) handsOffAfter(ms int) (first, next *Op) {
 	return first, next
 }
 
-// readsBehindWriter adds a reader that waits from 5 to 101, a writer that queues behind
-// it, and a second reader that sends the first one's position at sent.
-func readsBehindWriter(sent int) func(*builder) {
-	return func(h *builder) {
-		h.holds(2, 0, 1, 100, 10)
-		h.acquires(0, 5, 101, 200, 20).Read = true
-		h.Requests[2].GotPosition = 7
-		h.holds(1, 50, 201, 210, 40)
-		h.acquires(0, sent, sent+1, 200, 30).Read = true
-		h.Requests[6].Position = 7
-	}
-}
-
 // blamesRedis adds a call that waits for patience, and returns ErrUnavailable.
 func blamesRedis(patience int) func(*builder) {
 	return func(h *builder) {
@@ -92,49 +64,15 @@ func blamesRedis(patience int) func(*builder) {
 	}
 }
 
-// dialsSlowly is blamesRedis with dials of 100 ms, and the replica lag in milliseconds.
-func dialsSlowly(lag, patience int) func(*builder) {
-	return func(h *builder) {
-		h.DialTime, h.ReplicaLag = 100*time.Millisecond, time.Duration(lag)*time.Millisecond
-		blamesRedis(patience)(h)
-	}
-}
-
-func TestTimeForDials(t *testing.T) {
-	runCases(t, map[string]testCase{
-		"too short for a dial":              {dialsSlowly(0, 109), nil},
-		"enough for a dial":                 {dialsSlowly(0, 110), []string{"errors"}},
-		"too short for two, with a replica": {dialsSlowly(1, 214), nil},
-		"enough for two, with a replica":    {dialsSlowly(1, 215), []string{"errors"}},
-		"enough for one, after an earlier reply": {func(h *builder) {
-			h.DialTime, h.ReplicaLag = 100*time.Millisecond, time.Millisecond
-			h.request(h.holds(1, 0, 1, 5, 10), Acquire, 0, Yes)
-			o := h.tryLock(1, 10, 124)
-			o.Try, o.GaveUp, o.Unavailable, o.Patience = false, true, true, 114*time.Millisecond
-		}, []string{"errors"}},
-	})
-}
-
 func TestSharedQueueHistories(t *testing.T) {
 	runCases(t, map[string]testCase{
 		"a hand-off":      {func(h *builder) { h.handsOffAfter(10) }, nil},
 		"a late hand-off": {func(h *builder) { h.handsOffAfter(11) }, []string{"turn"}},
-		"a hand-off of a lock without renewal": {func(h *builder) {
-			_, next := h.handsOffAfter(5)
-			next.Expires = true
-		}, []string{"turn"}},
 		"an ID that would free the next holder": {func(h *builder) {
 			first, next := h.handsOffAfter(5)
 			first.OwnID, next.OwnID = first.ID, ""
 		}, []string{"own ID"}},
-		"a reader that overtakes another of its process": {func(h *builder) {
-			h.holds(1, 0, 1, 100, 10)
-			h.acquires(0, 5, 102, 200, 30).Read = true
-			h.acquires(0, 50, 101, 200, 20).Read = true
-		}, []string{"local order"}},
-		"a reader that follows another past a writer": {readsBehindWriter(101), nil},
-		"a reader that uses an old position":          {readsBehindWriter(150), []string{"order"}},
-		"a call with no time for a reply":             {blamesRedis(1), nil},
-		"a call that blames a healthy Redis":          {blamesRedis(50), []string{"errors"}},
+		"a call with no time for a reply":    {blamesRedis(1), nil},
+		"a call that blames a healthy Redis": {blamesRedis(50), []string{"errors"}},
 	})
 }

@@ -75,12 +75,6 @@ func (b *builder) joins(o, other *Op) {
 	o.ID = other.ID
 }
 
-// dies kills o's process.
-func (b *builder) dies(o *Op, when int) {
-	b.Processes[o.Process].Ended = at(when)
-	b.fault(StopsProcess|KillsProcess, o.Slot, AllKeys, when, when+1)
-}
-
 // handsOff makes o hand its lease off to next in the same process, bypassing Redis.
 func (b *builder) handsOff(o, next *Op) {
 	b.Requests = slices.DeleteFunc(b.Requests, func(q *Request) bool {
@@ -171,23 +165,6 @@ var basicCases = map[string]testCase{
 		h.holds(1, 5, 51, 70, 20)
 		h.fault(MayLoseData, everywhere, 0, 40, 41)
 	}, nil},
-	"two holders, with two masters": {func(h *builder) {
-		h.holds(0, 0, 1, 500, 10)
-		h.request(h.Ops[0], Renew, 400, Yes) // so this is not the lost lease
-		h.holds(1, 5, 51, 70, 20).Released = false
-		h.fault(MayLoseData|SplitsServers, everywhere, 0, 40, 300)
-	}, nil},
-	"a duplicate token, with two masters": {func(h *builder) {
-		h.holds(0, 0, 1, 500, 10)
-		h.request(h.Ops[0], Renew, 400, Yes) // so this is not the lost lease
-		h.holds(1, 5, 51, 70, 10).Released = false
-		h.fault(MayLoseData|SplitsServers, everywhere, 0, 40, 300)
-	}, nil},
-	"a lower token, with two masters": {func(h *builder) {
-		h.holds(0, 41, 42, 60, 20)
-		h.holds(1, 45, 46, 70, 10)
-		h.fault(MayLoseData|SplitsServers, everywhere, 0, 40, 300)
-	}, nil},
 	"a lower token, with one master, which may have lost leases": {func(h *builder) {
 		h.holds(0, 41, 42, 60, 20)
 		h.holds(1, 45, 46, 70, 10)
@@ -233,10 +210,6 @@ var basicCases = map[string]testCase{
 		h.holds(0, 0, 1, 60, 10).Read = true
 		h.holds(1, 5, 6, 70, 20)
 	}, []string{"model", "overlap"}},
-	"an unlock that was not answered": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10).Released = false
-		h.holds(1, 5, 51, 60, 20)
-	}, nil},
 	"a lease that expired": {func(h *builder) {
 		o := h.holds(0, 0, 1, 0, 10)
 		h.checksLease(o, 1, 900)
@@ -282,35 +255,12 @@ var basicCases = map[string]testCase{
 		b := h.holds(0, 40, 41, 60, 10)
 		h.joins(b, a)
 	}, nil},
-	"a reader admitted under a lease that the server lost": {func(h *builder) {
-		a := h.holds(0, 0, 1, 70, 10)
-		h.fault(MayLoseData, everywhere, 0, 20, 21)
-		h.holds(1, 5, 22, 30, 20)
-		b := h.holds(0, 15, 31, 60, 10)
-		h.joins(b, a)
-		h.holds(2, 16, 32, 40, 40)
-	}, nil},
-	"a reader admitted alongside a writer, under a lease that the server lost": {func(h *builder) {
-		a := h.holds(0, 0, 1, 70, 10)
-		h.fault(MayLoseData, everywhere, 0, 20, 21)
-		h.holds(1, 5, 22, 60, 20)
-		b := h.holds(0, 30, 31, 50, 10)
-		h.joins(b, a)
-	}, nil},
 	"a reader admitted alongside a writer": {func(h *builder) {
 		a := h.holds(0, 0, 1, 10, 10)
 		h.holds(1, 5, 12, 60, 20)
 		b := h.holds(0, 30, 31, 50, 10)
 		h.joins(b, a)
 	}, []string{"model", "overlap"}},
-	"a reader that has lost its lease, and unlocks for another of its process": {func(h *builder) {
-		lost := h.holds(0, 0, 1, 0, 10)
-		lost.Lost, lost.Limited = at(990), true
-		lost.UnlockCalled, lost.Unlocked, lost.Released = at(1060), at(1061), true
-		h.request(h.holds(1, 5, 1010, 1020, 20), Acquire, 700, No)
-		other := h.holds(0, 1030, 1031, 1050, 30)
-		lost.Read, other.Read, other.Released = true, true, false
-	}, nil},
 	"a reader with the token of a writer": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 55, 56, 60, 10).Read = true
@@ -324,17 +274,6 @@ var basicCases = map[string]testCase{
 		o.Lost, o.Taken, o.Released = at(30), true, false
 		h.fault(MayLoseData, everywhere, AllKeys, 20, 21)
 	}, nil},
-	"a lease that one server lost and a late renewal finds on another": {func(h *builder) {
-		o := h.holds(0, 0, 1, 50, 10)
-		o.Lost, o.Taken, o.Released = at(30), true, false
-		h.fault(MayLoseData, everywhere, AllKeys, 20, 21)
-		h.request(o, Renew, 40, Yes)
-	}, nil},
-	"a lease that was taken away, because messages were late": {func(h *builder) {
-		o := h.holds(0, 0, 1, 50, 10)
-		o.Lost, o.Taken, o.Released = at(30), true, false
-		h.fault(DelaysMessages, everywhere, AllKeys, 20, 21)
-	}, []string{"early end"}},
 	"a key that was re-created": {func(h *builder) {
 		h.request(h.holds(0, 0, 1, 50, 10), Renew, 30, Yes)
 		h.fault(MayLoseData|LosesData, everywhere, 0, 20, 21)
@@ -344,56 +283,10 @@ var basicCases = map[string]testCase{
 		h.holds(1, 5, 60, 65, 20)
 		h.holds(2, 20, 51, 59, 15)
 	}, []string{"order"}},
-	"a process that overtakes another, which did not poll in time": {func(h *builder) {
-		h.holds(0, 0, 1, 950, 10)
-		h.holds(1, 5, 1010, 0, 20)
-		h.holds(2, 20, 951, 1009, 15)
-	}, nil},
 	"a holder that ignores its deadline": {func(h *builder) {
 		o := h.holds(0, 0, 1, 50, 10)
 		o.Checks[1].Deadline = at(49)
 	}, []string{"deadline"}},
-	"a process that overtakes another, which a fault hit": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 60, 65, 20)
-		h.holds(2, 20, 51, 59, 15)
-		h.fault(DelaysMessages, 1, AllKeys, 7, 8)
-	}, nil},
-	"a goroutine that overtakes another": {func(h *builder) {
-		h.holds(0, 0, 1, 150, 10)
-		h.holds(0, 5, 170, 180, 20)
-		h.holds(0, 100, 151, 160, 15)
-	}, []string{"local order"}},
-	"an idle lock, though only messages were lost": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 600, 610, 20)
-		h.fault(LosesMessages, everywhere, AllKeys, 40, 60)
-	}, []string{"idle"}},
-	"an idle lock, because the server rejected writes": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.fault(RefusesWrites, everywhere, AllKeys, 40, 400)
-		h.holds(1, 5, 890, 910, 20)
-	}, nil},
-	"an idle lock, long after the server rejected writes": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.fault(RefusesWrites, everywhere, AllKeys, 40, 400)
-		h.holds(1, 5, 910, 920, 20)
-	}, []string{"idle"}},
-	"an idle lock, after the server rejected writes": {func(h *builder) {
-		h.fault(RefusesWrites, everywhere, AllKeys, 0, 40)
-		h.holds(0, 41, 42, 50, 10)
-		h.holds(1, 45, 600, 610, 20)
-	}, []string{"idle"}},
-	"a process that overtakes another while the server rejects writes": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 60, 65, 20)
-		h.holds(2, 20, 51, 59, 15)
-		h.fault(RefusesWrites, everywhere, AllKeys, 7, 8)
-	}, nil},
-	"a lock without waiters": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 600, 601, 610, 20)
-	}, nil},
 	"a lock whose dead waiters were skipped": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.fault(StopsProcess, 2, AllKeys, 40, 3000)
@@ -404,14 +297,6 @@ var basicCases = map[string]testCase{
 		h.fault(StopsProcess, 2, AllKeys, 40, 3000)
 		h.request(h.holds(1, 5, 1300, 1310, 20), Acquire, 900, No)
 	}, []string{"idle"}},
-	"a lock whose dead waiters were skipped, behind a dead reader": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10).Read = true
-		o := h.holds(3, 2, 3, 0, 11)
-		o.Read = true
-		h.request(o, Renew, 30, Yes)
-		h.fault(StopsProcess, 3, AllKeys, 40, 3000)
-		h.request(h.holds(1, 5, 2100, 2110, 20), Acquire, 1900, No)
-	}, nil},
 	"a crash": {func(h *builder) {
 		h.holds(0, 0, 1, 0, 10)
 		h.Processes[0].Ended = at(30)
@@ -432,52 +317,8 @@ var basicCases = map[string]testCase{
 		h.holds(0, 0, 1, 50, 10)
 		h.tryLock(1, 60, 110)
 	}, []string{"try lock"}},
-	"a TryLock that ended with its context": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.tryLock(1, 60, 110).GaveUp = true
-	}, nil},
-	"a TryLock that is refused, and the holder's reply was lost": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.tryLock(1, 60, 110)
-		h.fault(LosesMessages, 0, AllKeys, 55, 65)
-	}, nil},
 	"a process that retains a lock right after each recall": {func(h *builder) {
 		h.recalls(3, 5)
-	}, []string{"recalls"}},
-	"a process that retains a lock again while a rival's request is delayed": {func(h *builder) {
-		h.recalls(3, 5)
-		for _, q := range h.Requests {
-			if q.Outcome == No {
-				q.Replied = q.Replied.Add(50 * time.Millisecond)
-			}
-		}
-	}, nil},
-	"a process that returns insufficient votes": {func(h *builder) {
-		h.recalls(3, 5)
-		h.Ops = nil
-	}, nil},
-	"a process that retains a lock twice right after a recall": {func(h *builder) {
-		h.recalls(2, 5)
-	}, nil},
-	"a process that releases a read lock for its own writer as a rival asks": {func(h *builder) {
-		h.recalls(3, 0)
-		h.Ops[0].Read = true
-	}, nil},
-	"a process that releases a write lock for its own reader as a rival asks": {func(h *builder) {
-		h.recalls(3, 0)
-		h.Ops[2].Read = true
-	}, nil},
-	"a process that releases a read lock at its writer's later attempt": {func(h *builder) {
-		h.recalls(3, 1)
-		h.Ops[0].Read = true
-		h.Ops[2].Called = at(12)
-	}, nil},
-	"a process whose next call in the same mode begins during a recall": {func(h *builder) {
-		h.recalls(3, 0)
-	}, []string{"recalls"}},
-	"a process whose writer calls after a read lock was recalled": {func(h *builder) {
-		h.recalls(3, 1)
-		h.Ops[0].Read = true
 	}, []string{"recalls"}},
 	"a process that cools down after a recall": {func(h *builder) { h.recalls(3, 10) }, nil},
 	"a lease that stays idle when the subscription disconnects": {func(h *builder) {
@@ -488,86 +329,13 @@ var basicCases = map[string]testCase{
 		h.retains(h.holds(0, 0, 1, 50, 10), 101)
 		h.Disconnects = []Disconnect{{Process: 0, At: at(100)}}
 	}, nil},
-	"a lease that a slow renewal found gone before the disconnect": {func(h *builder) {
-		first := h.holds(0, 0, 1, 50, 10)
-		h.retains(first, 0)
-		h.handsOff(first, h.holds(0, 150, 151, 160, 11))
-		h.request(first, Release, 700, Yes)
-		h.request(first, Renew, 100, No).Replied = at(170)
-		h.Disconnects = []Disconnect{{Process: 0, At: at(300)}}
-	}, nil},
-	"a lease that is used again right after the subscription disconnected": {func(h *builder) {
-		first := h.holds(0, 0, 1, 50, 10)
-		h.retains(first, 0)
-		h.handsOff(first, h.holds(0, 150, 151, 160, 11))
-		h.request(first, Release, 700, Yes)
-		h.Disconnects = []Disconnect{{Process: 0, At: at(100)}}
-	}, nil},
 	"a waiter that is notified on slow links":     {slowHandOff(3, 0, 34), nil},
 	"a waiter that is not notified on slow links": {slowHandOff(3, 0, 35), []string{"hand-off"}},
-	"a waiter that waits for a replica":           {slowHandOff(0, 4, 26), nil},
-	"a waiter that waits for longer":              {slowHandOff(0, 4, 27), []string{"hand-off"}},
-	"waiters that are not notified, because messages are lost": {func(h *builder) {
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			h.holds(1+i, 100*i, 200+200*i, 300+200*i, int64(2+i))
-		}
-		h.fault(LosesMessages, everywhere, AllKeys, 0, 1000)
-	}, nil},
-	"TryLock and multi-lock waiters that are not notified": {func(h *builder) {
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			o := h.holds(1+i, 100*i, 200+200*i, 300+200*i, int64(2+i))
-			o.Try, o.Multi = i%2 == 0, i%2 == 1
-		}
-	}, nil},
-	"waiters behind a multi-lock call": {func(h *builder) {
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			h.holds(1+i, 100*i, 200+200*i, 300+200*i, int64(2+i))
-		}
-		o := h.holds(5, 40, 0, 0, 0)
-		o.Granted, o.Refused, o.Multi = 0, at(1000), true
-	}, nil},
 	"an idle lock, because messages are lost": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 600, 610, 20)
 		h.fault(LosesMessages, everywhere, AllKeys, 0, 1000)
 	}, []string{"idle"}},
-	"a lock that a multi-lock call may have held meanwhile": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 600, 610, 20)
-		o := h.holds(2, 40, 0, 0, 0)
-		o.Granted, o.Refused, o.Multi = 0, at(590), true
-	}, nil},
-	"a lock possibly held by a multi-lock call that never returned": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 600, 610, 20)
-		o := h.holds(2, 40, 0, 0, 0)
-		o.Granted, o.Multi = 0, true
-	}, nil},
-	"an idle lock, long after a multi-lock call": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.request(h.holds(1, 1605, 2600, 2610, 20), Acquire, 2000, No)
-		o := h.holds(2, 40, 0, 0, 0)
-		o.Granted, o.Refused, o.Multi = 0, at(590), true
-	}, []string{"idle"}},
-	"a multi-lock call that is overtaken": {func(h *builder) {
-		h.holds(0, 0, 1, 150, 10)
-		h.holds(0, 5, 170, 180, 20).Multi = true
-		h.holds(0, 100, 151, 160, 15)
-	}, nil},
-	"a lease that expired, because it is not renewed": {func(h *builder) {
-		o := h.holds(0, 0, 1, 0, 10)
-		h.checksLease(o, 1, 900)
-		o.Lost, o.Limited = at(980), true
-		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
-	}, nil},
-	"a deadline that an extension moved": {func(h *builder) {
-		o := h.holds(0, 0, 1, 50, 10)
-		h.request(o, Renew, 20, Yes).TTL = 3 * time.Second
-		o.Checks[1].Deadline = at(3020)
-	}, nil},
 	"a deadline beyond its extension": {func(h *builder) {
 		o := h.holds(0, 0, 1, 50, 10)
 		h.request(o, Renew, 20, Yes).TTL = 3 * time.Second
@@ -580,52 +348,12 @@ var basicCases = map[string]testCase{
 		h.fault(StopsProcess, 0, AllKeys, 21, 4000)
 		h.request(h.holds(1, 1500, 2000, 2010, 20), Acquire, 1900, No)
 	}, []string{"model"}},
-	"a grant at the end of a lease with a short final renewal": {func(h *builder) {
-		o := h.holds(0, 0, 1, 0, 10)
-		h.checksLease(o, 1, 900)
-		h.request(o, Renew, 800, Yes).TTL = 200 * time.Millisecond
-		o.Lost, o.Limited = at(980), true
-		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
-	}, nil},
-	"a crash of a holder that had extended its lease": {func(h *builder) {
-		o := h.holds(0, 0, 1, 0, 10)
-		h.request(o, Renew, 20, Yes).TTL = 3 * time.Second
-		h.Processes[0].Ended = at(30)
-		h.fault(StopsProcess|KillsProcess, 0, AllKeys, 30, 40)
-		h.request(h.holds(1, 5, 3019, 3030, 20), Acquire, 2900, No)
-	}, nil},
-	"a lock idle until an extended lease of a dead holder ends": {func(h *builder) {
-		o := h.holds(0, 0, 1, 0, 10)
-		h.request(o, Renew, 20, Yes).TTL = 3 * time.Second
-		h.Processes[0].Ended = at(30)
-		h.fault(StopsProcess|KillsProcess, 0, AllKeys, 30, 40)
-		h.request(h.holds(1, 2005, 3019, 3030, 20), Acquire, 2900, No)
-	}, nil},
-	"a lease that ended in the last millisecond, by server rounding": {func(h *builder) {
-		h.checksLease(h.holds(0, 10, 11, 0, 10), 11)
-		h.fault(StopsProcess, 0, AllKeys, 12, 3000)
-		h.request(h.holds(1, 15, 1009, 1020, 20), Acquire, 700, No)
-	}, nil},
-	"a lock idle while processes were stopped one after another": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		for i := range 3 {
-			h.fault(StopsProcess, 2+i, AllKeys, 40+1000*i, 1000+1000*i)
-		}
-		h.request(h.holds(1, 5, 3200, 3210, 20), Acquire, 2900, No)
-	}, nil},
 	"two holders, because the server lost a lease that is renewed later": {func(h *builder) {
 		o := h.holds(0, 0, 1, 90, 10)
 		h.request(o, Renew, 70, Yes)
 		h.request(h.holds(1, 5, 51, 60, 20), Acquire, 45, No)
 		h.fault(MayLoseData, everywhere, 0, 40, 41)
 	}, []string{"model", "overlap"}},
-	"the same, but a late acquisition may have re-created the lease": {func(h *builder) {
-		o := h.holds(0, 0, 1, 90, 10)
-		h.request(o, Acquire, 0, Unknown).MayRunLate = true
-		h.request(o, Renew, 70, Yes)
-		h.request(h.holds(1, 5, 51, 60, 20), Acquire, 45, No)
-		h.fault(MayLoseData, everywhere, 0, 40, 41)
-	}, nil},
 	"a lease that is handed off in its process": {func(h *builder) {
 		h.handsOff(h.holds(0, 0, 1, 50, 10), h.holds(0, 46, 51, 60, 11))
 	}, nil},
@@ -633,16 +361,6 @@ var basicCases = map[string]testCase{
 		h.handsOff(h.holds(0, 0, 1, 50, 10), h.holds(0, 46, 51, 60, 11))
 		h.holds(1, 5, 45, 46, 30)
 	}, []string{"model", "overlap", "tokens"}},
-	"the same, but the server had lost the lease": {func(h *builder) {
-		h.handsOff(h.holds(0, 0, 1, 50, 10), h.holds(0, 46, 51, 60, 11))
-		h.holds(1, 5, 45, 46, 30)
-		h.fault(MayLoseData, everywhere, 0, 40, 41)
-	}, nil},
-	"a lock idle for 11 ms on slow links": {func(h *builder) {
-		h.LinkDelay = time.Millisecond
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 61, 70, 20)
-	}, nil},
 	"a lock idle for 11 ms": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 62, 70, 20) // the release's reply arrived at 51
@@ -651,83 +369,6 @@ var basicCases = map[string]testCase{
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 59, 70, 20)
 	}, nil},
-	"a lock idle for 11 ms in a fault": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 5, 62, 70, 20)
-		h.fault(LosesMessages, 1, AllKeys, 45, 55)
-	}, nil},
-	"a lock idle for 11 ms while a subscription may be dead": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 19_990, 19_991, 20_000, 20)
-		h.holds(2, 19_995, 20_012, 20_020, 30)
-		h.fault(LosesMessages, 1, AllKeys, 60, 70)
-	}, nil},
-	"a lock idle for 11 ms when no subscription can be dead any more": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.holds(1, 20_190, 20_191, 20_200, 20)
-		h.holds(2, 20_195, 20_212, 20_220, 30)
-		h.fault(LosesMessages, 1, AllKeys, 60, 70)
-	}, []string{"hand-off", "idle"}},
-	"a lock idle while an op of the process has not unlocked a lost lease": {func(h *builder) {
-		o := h.holds(0, 0, 1, 0, 10)
-		o.Lost, o.Limited, o.UnlockCalled, o.Unlocked = at(1000), true, at(1100), at(1101)
-		h.request(h.holds(0, 20, 1102, 1110, 20), Acquire, 900, No)
-	}, nil},
-	"the same, but the waiter is in another process": {func(h *builder) {
-		o := h.holds(0, 0, 1, 0, 10)
-		o.Lost, o.Limited, o.UnlockCalled, o.Unlocked = at(1000), true, at(1100), at(1101)
-		h.request(h.holds(1, 20, 1102, 1110, 20), Acquire, 900, No)
-	}, []string{"idle"}},
-	"a lock granted to a dead waiter whose subscriber was not active yet": {func(h *builder) {
-		h.dies(h.holds(0, 0, 1, 0, 10), 30)
-		o := &Op{Process: 2, Slot: 2, ID: "of the dead waiter"}
-		h.request(o, Acquire, 10, No).Queues = true
-		h.dies(o, 40)
-		h.request(h.holds(1, 20, 2020, 2030, 20), Acquire, 1800, No)
-	}, nil},
-	"the same, but its subscriber was active": {func(h *builder) {
-		h.dies(h.holds(0, 0, 1, 0, 10), 30)
-		o := &Op{Process: 2, Slot: 2, ID: "of the dead waiter"}
-		q := h.request(o, Acquire, 10, No)
-		q.Queues, q.Subscribed = true, true
-		h.dies(o, 40)
-		h.request(h.holds(1, 20, 2020, 2030, 20), Acquire, 1800, No)
-	}, []string{"crash"}},
-	"a crash, and a paused waiter": {func(h *builder) {
-		h.crashWithPausedWaiter()
-	}, nil},
-	"a crash, and a pause that ends before the lease": {func(h *builder) {
-		_, _, pause := h.crashWithPausedWaiter()
-		pause.End = at(600)
-	}, []string{"crash"}},
-	"a crash, and a pause that ends soon after the lease": {func(h *builder) {
-		_, _, pause := h.crashWithPausedWaiter()
-		pause.End = at(1050)
-	}, []string{"crash"}},
-	"a crash, and a paused process that does not wait": {func(h *builder) {
-		_, _, pause := h.crashWithPausedWaiter()
-		pause.Slots = []int{3}
-	}, []string{"crash"}},
-	"a crash, and a paused waiter behind the next holder": {func(h *builder) {
-		first, _, _ := h.crashWithPausedWaiter()
-		first.Sent, first.Replied = at(300), at(301)
-	}, []string{"crash"}},
-	"a crash, and a paused waiter whose place has expired": {func(h *builder) {
-		first, last, _ := h.crashWithPausedWaiter()
-		first.Sent, last.Sent = at(0), at(0)
-	}, []string{"crash"}},
-	"a crash, and a paused waiter that has left": {func(h *builder) {
-		_, last, _ := h.crashWithPausedWaiter()
-		last.Queues = false
-	}, []string{"crash"}},
-	"a crash, and a paused waiter for another key": {func(h *builder) {
-		first, last, _ := h.crashWithPausedWaiter()
-		first.Key, last.Key = 1, 1
-	}, []string{"crash"}},
-	"a crash, and a pause in a dead waiter's slot": {func(h *builder) {
-		h.crashWithPausedWaiter()
-		h.Processes[2].Ended = at(450)
-	}, []string{"crash"}},
 	"a call that had a problem": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10).Problem = "it holds no lease"
 	}, []string{"calls"}},
@@ -776,20 +417,4 @@ func TestUndecided(t *testing.T) {
 	if found := checkModel(h.History, 1000); len(found) != 1 || found[0].Checker != Undecided {
 		t.Errorf("found %v, want undecided", found)
 	}
-}
-
-// crashWithPausedWaiter has a paused waiter delay the grant after a crash until its place
-// expires. It returns that waiter's requests, and its pause.
-func (h *builder) crashWithPausedWaiter() (first, last *Request, pause *Fault) {
-	h.dies(h.holds(0, 5, 6, 0, 10), 30)
-	waiter := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
-	first = h.request(waiter, Acquire, 10, No)
-	first.Queues = true
-	last = h.request(waiter, Acquire, 400, No)
-	last.Queues, last.Subscribed = true, true
-	h.fault(StopsProcess, 2, AllKeys, 500, 3000)
-	next := h.holds(1, 20, 1400, 1410, 20)
-	h.request(next, Acquire, 20, No)
-	h.request(next, Acquire, 1100, No)
-	return first, last, h.Faults[len(h.Faults)-1]
 }

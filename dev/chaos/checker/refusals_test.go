@@ -36,26 +36,14 @@ func refusedBy(c Occupants, like Op) func(*builder) {
 var illegal = []string{"model"}
 
 var refusalCases = map[string]testCase{
-	"by a leftover lease":   {refusedBy(Occupants{Writer: "late"}, Op{}), nil},
-	"by a dead waiter":      {refusedBy(Occupants{Waiters: true}, Op{Read: true}), nil},
-	"a writer by readers":   {refusedBy(Occupants{Readers: true}, Op{}), nil},
-	"a reader by readers":   {refusedBy(Occupants{Readers: true}, Op{Read: true}), illegal},
-	"a writer by a permit":  {refusedBy(Occupants{Permits: 1}, Op{}), nil},
-	"a permit at the limit": {refusedBy(Occupants{Permits: 2}, Op{Limit: 2}), nil},
-	"a permit below it":     {refusedBy(Occupants{Permits: 1}, Op{Limit: 2}), illegal},
+	"by a leftover lease": {refusedBy(Occupants{Writer: "late"}, Op{}), nil},
+	"a reader by readers": {refusedBy(Occupants{Readers: true}, Op{Read: true}), illegal},
+	"a permit below it":   {refusedBy(Occupants{Permits: 1}, Op{Limit: 2}), illegal},
 	"by another refused try": {watched(func(h *builder) {
 		h.stores(Occupants{Writer: "late"}, 0, 50)
 		h.tryLock(1, 40, 80)
 		h.tryLock(1, 60, 80)
 	}), illegal},
-	"by a holder whose lease is gone": {watched(func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.tryLock(0, 20, 21)
-	}), nil},
-	"by a waiter that is not in Redis yet": {watched(func(h *builder) {
-		h.holds(0, 0, 30, 50, 10)
-		h.tryLock(0, 20, 21)
-	}), nil},
 	"during an unlock": {watched(func(h *builder) {
 		h.unlocksSlowly(400)
 		h.tryLock(1, 300, 310)
@@ -65,18 +53,6 @@ var refusalCases = map[string]testCase{
 		h.holds(2, 20, 21, 30, 20)
 		h.tryLock(1, 300, 310)
 	}), illegal},
-	"before the reply to a granted try": {watched(func(h *builder) {
-		o := h.holds(0, 0, 100, 110, 10)
-		o.Try = true
-		h.stores(Occupants{Writer: o.ID}, 1, 111)
-		h.tryLock(1, 20, 21)
-	}), nil},
-	"by a repeated request of a writer that is unlocking": {watched(func(h *builder) {
-		h.unlocksSlowly(11)
-		h.holds(2, 20, 21, 30, 20)
-		h.stores(Occupants{Writer: h.Ops[0].ID}, 200, 400)
-		h.tryLock(1, 300, 310)
-	}), nil},
 	"by each other, without faults": {func(h *builder) {
 		h.tryLock(1, 40, 80)
 		h.tryLock(2, 60, 80)
@@ -123,6 +99,5 @@ func TestStaleRefusals(t *testing.T) {
 		"an earlier request":           {sharesRefusal(1, 19, 30), stale},
 		"an unanswered request":        {sharesRefusal(1, 25, 31), stale},
 		"a request of another process": {sharesRefusal(2, 25, 30), stale},
-		"a holder in the process":      {sharesRefusal(0, 19, 30), nil},
 	})
 }

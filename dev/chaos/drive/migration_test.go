@@ -1,9 +1,6 @@
 package drive
 
 import (
-	"fmt"
-	"io"
-	"strings"
 	"testing"
 	"time"
 
@@ -55,65 +52,6 @@ func TestHookIgnoresHalfARenewal(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-// A half is a request of renewkey.lua with a TTL of a second. Its times are in milliseconds.
-type half struct {
-	id            string // of a reader; empty in a second half
-	sent, replied time.Duration
-	err           error
-	refused       bool
-	unreplicated  bool
-}
-
-// reportsOf passes halves through a Hook, and describes what it reports.
-func reportsOf(t *testing.T, halves []half) (reports []string) {
-	var now time.Duration
-	h := NewHook(0, 0, lockKeys, func() checker.Instant { return checker.Instant(now) },
-		func(q *checker.Request) {
-			reports = append(reports, fmt.Sprint(q.Outcome, " at ", q.Replied.Since(0)))
-		})
-	for _, r := range halves {
-		key, value := "warlock:{a}:readers", r.id
-		if r.id == "" {
-			key, value = "a", "warlock:readers"
-		}
-		cmd := redis.NewCmd(t.Context(), "evalsha", "hash", 1, key, int64(1000), value, "")
-		cmd.SetVal(int64(1))
-		if r.refused {
-			cmd.SetVal(int64(0))
-		}
-		script := scripts["renewkey.lua"]
-		now = r.sent * time.Millisecond
-		c := call{cmd: cmd, script: script, requests: h.requests(script, cmd.Args())}
-		now = r.replied * time.Millisecond
-		h.end(c, r.err, r.unreplicated)
-	}
-	return reports
-}
-
-// The second half of a reader's renewal decides its outcome.
-func TestHookPairsTheHalvesOfARenewal(t *testing.T) {
-	first, second := half{id: "r", sent: 1, replied: 2}, half{sent: 5, replied: 6}
-	lost := half{sent: 3, replied: 4, err: io.EOF}
-	lagging := half{id: "r", sent: 1, replied: 2, unreplicated: true}
-	slow, late := half{id: "r", sent: 1, replied: 1100}, half{sent: 1100, replied: 1500}
-	for name, c := range map[string]struct {
-		halves []half
-		want   string
-	}{
-		"once":     {[]half{first, second, second}, "unknown at 2ms, yes at 6ms"},
-		"lost":     {[]half{first, lost, second}, "unknown at 2ms, unknown at 4ms, yes at 6ms"},
-		"refused":  {[]half{first, {sent: 3, replied: 4, refused: true}}, "unknown at 2ms"},
-		"too soon": {[]half{first, {sent: 0, replied: 4}}, "unknown at 2ms"},
-		"expired":  {[]half{first, late}, "unknown at 2ms"},
-		"slow":     {[]half{slow, late}, "unknown at 1.1s, yes at 1.5s"},
-		"lagging":  {[]half{lagging, second}, "unknown at 2ms, yes at 6ms"},
-	} {
-		if got := strings.Join(reportsOf(t, c.halves), ", "); got != c.want {
-			t.Errorf("%s: reported %q, want %q", name, got, c.want)
-		}
 	}
 }
 

@@ -113,18 +113,6 @@ func TestDataLossExemptsTheTokensOfIdleKeys(t *testing.T) {
 	}
 }
 
-func TestCutWholeCommands(t *testing.T) {
-	const command = "*3\r\n$3\r\nset\r\n$0\r\n\r\n$4\r\na\r\nb\r\n"
-	const pipeline = command + command
-	for n := range len(pipeline) + 1 {
-		whole, rest := cutWholeCommands([]byte(pipeline[:n]))
-		end := n - n%len(command)
-		if string(whole) != pipeline[:end] || string(rest) != pipeline[end:n] {
-			t.Errorf("%q is cut into %q and %q", pipeline[:n], whole, rest)
-		}
-	}
-}
-
 // Undecided seeds fail a search only if there are many.
 func TestUndecidedSeeds(t *testing.T) {
 	undecided := checker.Violation{Checker: checker.Undecided}

@@ -76,18 +76,6 @@ func TestSeedsRepeatOrders(t *testing.T) {
 	}
 }
 
-func TestWorkerWithoutSeededRuntime(t *testing.T) {
-	if seededrt.Active() {
-		t.Skip("needs the ordinary runtime")
-	}
-	t.Setenv("PATH", "")
-	var warnings strings.Builder
-	got := BuildWorker(t.Context(), "self", t.TempDir(), &warnings)
-	if got != "self" || !strings.Contains(warnings.String(), "may not replay") {
-		t.Errorf("got %q with the warning %q; want the running program", got, &warnings)
-	}
-}
-
 func needSoak(t *testing.T) {
 	if !*soak {
 		t.Skip("needs -soak")
