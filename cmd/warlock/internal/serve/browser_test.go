@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -49,6 +48,7 @@ func startBrowser(t *testing.T) context.Context {
 		chromedp.Flag("disable-features",
 			"BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,Translate"),
 		chromedp.DisableGPU,
+		chromedp.WindowSize(1280, 800), // a narrow page hides empty cells
 		chromedp.StartTimeout(redistest.HangTimeout),
 	)
 	allocated, cancel := chromedp.NewExecAllocator(t.Context(), options...)
@@ -86,12 +86,6 @@ type tab struct {
 	problems []string
 }
 
-// Screen widths, in pixels.
-const (
-	desktop = 1280
-	phone   = 360
-)
-
 // useTab lends the browser's tab to t. Call leave before stopping any servers.
 func useTab(t *testing.T, browser context.Context) *tab {
 	ctx, cancel := context.WithCancel(browser)
@@ -100,7 +94,6 @@ func useTab(t *testing.T, browser context.Context) *tab {
 	if err := chromedp.Listen(ctx, p.onConsole); err != nil {
 		t.Fatal(err)
 	}
-	p.emulate(desktop, "light")
 	return p
 }
 
@@ -120,16 +113,6 @@ func (p *tab) leave() {
 func (p *tab) open(address string) {
 	p.Helper()
 	p.run(chromedp.Navigate(address))
-}
-
-func (p *tab) emulate(width int64, scheme string) {
-	p.Helper()
-	p.run(command(emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{
-		Width: width, Height: 800, DeviceScaleFactor: 1, Mobile: width == phone,
-	}))
-	p.run(command(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
-	}))
 }
 
 // call waits until the selected element is visible and calls one of its methods.
@@ -220,18 +203,4 @@ func (p *tab) until(expression, wanted string) {
 		}
 		return last == wanted
 	}, "%s is %q", expression, wanted)
-}
-
-// shot saves a screenshot in the directory $WARLOCK_SHOTS, if that is set.
-func (p *tab) shot(name string) {
-	p.Helper()
-	folder := os.Getenv("WARLOCK_SHOTS")
-	if folder == "" {
-		return
-	}
-	p.run(command(page.BringToFront, cdp.Empty{}))
-	picture := p.run(chromedp.CaptureScreenshot())
-	if err := os.WriteFile(filepath.Join(folder, name+".png"), picture, 0o644); err != nil {
-		p.Fatal(err)
-	}
 }

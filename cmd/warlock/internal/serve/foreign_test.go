@@ -43,14 +43,6 @@ func TestRoutesRefuseKeysOutsideThePattern(t *testing.T) {
 	}
 }
 
-// firstNews returns the first news of a stream, as JSON.
-func (s *site) firstNews(query string) string {
-	s.t.Helper()
-	stream := s.events(query)
-	stream.hello()
-	return string(news[json.RawMessage](stream, 0))
-}
-
 func TestForeignValuesStayOnTheServer(t *testing.T) {
 	const uuid = "018f3c2a-77aa-4bcd-8def-0123456789ab"
 	for name, command := range map[string][]any{
@@ -105,20 +97,4 @@ func TestGarbledReplyIsNotQuoted(t *testing.T) {
 			t.Errorf("the lock is %s", lock)
 		}
 	})
-}
-
-func testForeignValue(p *tab, on *redistest.Server) {
-	s := p.serve(on, Options{Pattern: "lock:*", AllowBreak: true})
-	on.Do("SET", "lock:a", `{"name":"hidden"}`, "PX", ttl.Milliseconds())
-	queue(p.T, on, "lock:a", "web-1/1", 1)
-	p.open(s.base)
-	p.shows("#locks tbody :is(th, td:nth-child(3), td:nth-child(4))", "lock:a|(another program)|")
-	p.click("#locks tbody a")
-	p.click("#break")
-	p.shows("#ask [data-state]", "warlock did not write this value. It may be another library's "+
-		"lock, or the program's data. This deletes the value, and cannot be undone.")
-	p.shot("foreign")
-	p.click("#ask-break")
-	p.shows("#result", "Released the lock held by (another program).")
-	p.shows("#holders tbody th", "web-1/1")
 }

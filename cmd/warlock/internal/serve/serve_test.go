@@ -104,6 +104,10 @@ func TestLoginByForm(t *testing.T) {
 		if !cookie.HttpOnly || cookie.SameSite != http.SameSiteLaxMode || cookie.Secure {
 			t.Errorf("the cookie is %v", cookie)
 		}
+		secure := s.do("POST", lockPage, form, header("X-Forwarded-Proto", "https"))
+		if !secure.Cookies()[0].Secure {
+			t.Error("behind a TLS proxy, a browser may send the cookie without TLS")
+		}
 		with := func(r *http.Request) { r.AddCookie(cookie) }
 		if resp := s.do("GET", lockPage, "", with); resp.StatusCode != http.StatusOK {
 			t.Errorf("with the cookie: %s", resp.Status)
@@ -114,15 +118,6 @@ func TestLoginByForm(t *testing.T) {
 		}
 		if log := s.log.String(); strings.Contains(log+cookie.String(), "horse") {
 			t.Errorf("the token is in the cookie %v or in the log %s", cookie, log)
-		}
-	})
-}
-
-func TestCookieIsSecureBehindTLS(t *testing.T) {
-	inSite(t, Options{Token: token}, func(t *testing.T, _ *redistest.Server, s *site) {
-		resp := s.do("POST", lockPage, form, header("X-Forwarded-Proto", "https"))
-		if !resp.Cookies()[0].Secure {
-			t.Error("a browser may send the cookie without TLS")
 		}
 	})
 }

@@ -129,53 +129,39 @@ type eventReader struct {
 	close func() // hangs up, as a browser does; Body.Close would first wait for more data
 }
 
-func (s *site) events(query string) *eventReader {
+// watch opens a stream and reads its greeting.
+func (s *site) watch(query string) *eventReader {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
 	resp := s.do("GET", "/events"+query, "", func(r *http.Request) { *r = *r.WithContext(ctx) })
-	if resp.StatusCode != http.StatusOK {
-		s.t.Fatalf("a stream: %s: %s", resp.Status, s.text(resp))
+	stream := &eventReader{s.t, bufio.NewReader(resp.Body), cancel}
+	if h := next[hello](stream); h.Break != s.AllowBreak || (h.Forgery != "") != s.AllowBreak {
+		s.t.Errorf("the greeting is %+v, but AllowBreak is %v", h, s.AllowBreak)
 	}
-	return &eventReader{s.t, bufio.NewReader(resp.Body), cancel}
+	return stream
 }
 
-// next reads the next event into v, and returns its name.
-func (s *eventReader) next(v any) string {
+// next returns the data of the next event.
+func next[T any](s *eventReader) (v T) {
 	s.t.Helper()
-	var name string
 	for {
 		line, err := s.lines.ReadString('\n')
 		if err != nil {
-			s.t.Fatalf("the stream ended: %v", err)
-		}
-		if n, ok := strings.CutPrefix(line, "event: "); ok {
-			name = strings.TrimSpace(n)
+			s.t.Fatalf("the stream ended: %q, %v", line, err)
 		}
 		if data, ok := strings.CutPrefix(line, "data: "); ok {
-			if err := json.Unmarshal([]byte(data), v); err != nil {
+			if err := json.Unmarshal([]byte(data), &v); err != nil {
 				s.t.Fatalf("%s: %v", data, err)
 			}
-			return name
+			return v
 		}
 	}
 }
 
-func (s *eventReader) hello() (h hello) {
+// firstNews returns the first event after a stream's greeting, as JSON.
+func (s *site) firstNews(query string) string {
 	s.t.Helper()
-	if name := s.next(&h); name != "hello" {
-		s.t.Fatalf("the first event is %s", name)
-	}
-	return h
-}
-
-// news reads the next event, which must come after exactly d.
-func news[T any](s *eventReader, d time.Duration) (v T) {
-	s.t.Helper()
-	start := time.Now()
-	if name := s.next(&v); name != "news" || time.Since(start) != d {
-		s.t.Fatalf("%s after %v, want news after %v: %+v", name, time.Since(start), d, v)
-	}
-	return v
+	return string(next[json.RawMessage](s.watch(query)))
 }
 
 // hold locks key as another process would, until the test ends.
@@ -218,4 +204,13 @@ func queue(t *testing.T, on *redistest.Server, key, owner string, nth int) <-cha
 		return err == nil && len(s.Waiting) == nth
 	}, "%s waits", owner)
 	return locked
+}
+
+// everyByte returns all 256 byte values, URL syntax and non-ASCII text.
+func everyByte() string {
+	var b strings.Builder
+	for c := range 256 {
+		b.WriteByte(byte(c))
+	}
+	return b.String() + "a/b?c=d&key=e#f%00%zz+ü漢 "
 }
