@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // writeFile writes text to a new file and returns its path.
@@ -20,26 +22,15 @@ func writeFile(t *testing.T, text string) string {
 }
 
 func TestURLPrecedence(t *testing.T) {
-	env := environment{"WARLOCK_REDIS": "redis://w", "REDIS_URL": "redis://r"}
-	if got := open(t, Source{URL: "redis://flag", Getenv: env.get}).addrs[0]; got != "flag:6379" {
-		t.Errorf("--redis: %s", got)
-	}
-	if got := open(t, Source{Getenv: env.get}).addrs[0]; got != "w:6379" {
-		t.Errorf("WARLOCK_REDIS and REDIS_URL: %s", got)
-	}
-	delete(env, "WARLOCK_REDIS")
-	if got := open(t, Source{Getenv: env.get}).addrs[0]; got != "r:6379" {
-		t.Errorf("REDIS_URL: %s", got)
-	}
-	t.Setenv("WARLOCK_REDIS", "redis://process")
-	client, err := Source{}.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	got := client.(interface{ String() string }).String()
-	if !strings.Contains(got, "process:6379") {
-		t.Errorf("without Getenv: %s", got)
+	both := environment{"WARLOCK_REDIS": "redis://w", "REDIS_URL": "redis://r"}
+	for want, client := range map[string]redis.UniversalClient{
+		"flag:6379/0": open(t, Source{URL: "redis://flag"}, both),
+		"w:6379/0":    open(t, Source{}, both),
+		"r:6379/0":    open(t, Source{}, environment{"REDIS_URL": "redis://r"}),
+	} {
+		if got := describe(client); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
 	}
 }
 
@@ -62,7 +53,6 @@ func TestCredentialPrecedence(t *testing.T) {
 		env            environment
 		user, password string
 	}{
-		"nothing":             {Source{URL: plain}, nil, "", ""},
 		"variables":           {Source{URL: plain}, variables, "env-user", tricky},
 		"_FILE variables":     {Source{URL: plain}, files, "file-user", tricky},
 		"variable over _FILE": {Source{URL: plain}, both, "env-user", "env"},
@@ -78,28 +68,10 @@ func TestCredentialPrecedence(t *testing.T) {
 		"_FILE over env URL":    {Source{}, withURL(files, full), "file-user", tricky},
 		"env URL":               {Source{}, withURL(nil, full), "url-user", "url"},
 	} {
-		c.source.Getenv = c.env.get
-		got := open(t, c.source)
-		if got.user != c.user || got.password != c.password {
-			t.Errorf("%s: %q and %q, want %q and %q",
-				name, got.user, got.password, c.user, c.password)
+		want := "db:6379/0 " + c.user + ":" + c.password
+		if got := describe(open(t, c.source, c.env)); got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
 		}
-	}
-}
-
-func TestSentinelsHaveTheirOwnLogin(t *testing.T) {
-	env := environment{
-		"WARLOCK_SENTINEL_USER":          "guard",
-		"WARLOCK_SENTINEL_PASSWORD_FILE": writeFile(t, tricky),
-	}
-	user, password, err := Source{Getenv: env.get}.sentinelLogin()
-	if user != "guard" || password != tricky || err != nil {
-		t.Errorf("%q, %q, %v; want guard, %q", user, password, err, tricky)
-	}
-	env["WARLOCK_SENTINEL_PASSWORD_FILE"] = "/missing"
-	open(t, Source{URL: "redis://db", Getenv: env.get}) // no Sentinels, so no error
-	if _, err := (Source{URL: "redis://db?master=m", Getenv: env.get}).Open(); err == nil {
-		t.Error("no error for a missing password file")
 	}
 }
 

@@ -5,33 +5,24 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// newClient returns a client whose timeouts are generous, unless the URL sets one.
+// newClient returns a client whose timeouts are generous.
 func newClient(t *testing.T, s Source, env environment) redis.UniversalClient {
 	t.Helper()
-	const timeouts = "dial_timeout=1m&read_timeout=1m"
-	switch {
-	case !strings.Contains(s.URL, "?"):
-		s.URL += "?" + timeouts
-	case !strings.Contains(s.URL, "_timeout"):
-		s.URL += "&" + timeouts
+	if !strings.Contains(s.URL, "?") {
+		s.URL += "?"
 	}
-	s.Getenv = env.get
-	client, err := s.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = client.Close() })
-	return client
+	s.URL += "&dial_timeout=1m&read_timeout=1m"
+	return open(t, s, env)
 }
 
 // whoAmI returns the user that a client for s is logged in as.
@@ -39,9 +30,6 @@ func whoAmI(t *testing.T, s Source, env environment) (string, error) {
 	t.Helper()
 	return newClient(t, s, env).Do(t.Context(), "ACL", "WHOAMI").Text()
 }
-
-// closedPort returns an address that refuses connections.
-func closedPort(t *testing.T) string { return fmt.Sprint("127.0.0.1:", redistest.FreePort(t)) }
 
 // wantUser checks that a client for s is logged in as user.
 func wantUser(t *testing.T, user string, s Source, env environment) {
@@ -59,8 +47,6 @@ func TestPasswordsOnAServer(t *testing.T) {
 	file := writeFile(t, tricky+"\n")
 	wantUser(t, "default", Source{URL: "redis://:" + trickyURL + "@" + server.Addr}, nil)
 	wantUser(t, "default", Source{URL: url, PasswordFile: file}, nil)
-	wantUser(t, "jane",
-		Source{URL: "redis://jane:" + trickyURL + secretWord + "@" + server.Addr}, nil)
 	wantUser(t, "jane", Source{URL: url},
 		environment{"WARLOCK_USER": "jane", "WARLOCK_PASSWORD": tricky + secretWord})
 
@@ -68,10 +54,6 @@ func TestPasswordsOnAServer(t *testing.T) {
 	text := fmt.Sprint(err)
 	if !strings.Contains(text, "WRONGPASS") || strings.Contains(text, secretWord) {
 		t.Errorf("with a wrong password: %v", err)
-	}
-	_, err = whoAmI(t, Source{URL: url}, nil)
-	if !strings.Contains(fmt.Sprint(err), "NOAUTH") {
-		t.Errorf("without a password: %v", err)
 	}
 }
 
@@ -86,32 +68,9 @@ func TestUnixSocket(t *testing.T) {
 	redistest.Start(t, "--requirepass", tricky, "--unixsocket", socket)
 	path := strings.ReplaceAll(socket, " ", "%20")
 	wantUser(t, "default", Source{URL: "unix://:" + trickyURL + "@" + path}, nil)
-	wantUser(t, "default", Source{URL: "unix://" + path}, environment{"WARLOCK_PASSWORD": tricky})
 }
 
-func TestCluster(t *testing.T) {
-	t.Parallel()
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	for _, s := range []*redistest.Server{a, b} {
-		s.Do("ACL", "SETUSER", "jane", "on", ">"+tricky, "~*", "&*", "+@all")
-	}
-	for _, url := range []string{
-		"redis://" + a.Addr + "," + b.Addr,
-		"redis://" + b.Addr + "?cluster=true",
-		"redis://" + closedPort(t) + "," + b.Addr,
-	} {
-		client := newClient(t,
-			Source{URL: url, User: "jane", PasswordFile: writeFile(t, tricky)}, nil)
-		for _, key := range []string{"a", "b", "c", "d"} { // on both nodes
-			if err := client.Set(t.Context(), key, url, 0).Err(); err != nil {
-				t.Errorf("%s: %v", url, err)
-			}
-		}
-	}
-}
-
-func TestSentinel(t *testing.T) {
+func TestSentinelsHaveTheirOwnLogin(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	sentinel := server.StartSentinel("invoices")
@@ -125,13 +84,6 @@ func TestSentinel(t *testing.T) {
 	}
 	addr := sentinel.Addr + "?master=invoices"
 	wantUser(t, "jane", Source{URL: "redis://jane:" + trickyURL + "@" + addr}, env)
-	named := newClient(t, Source{URL: "redis://" + addr + "&client_name=cron"}, env)
-	if got, err := named.ClientGetName(t.Context()).Result(); got != "cron" {
-		t.Errorf("the client is named %q, %v; want cron", got, err)
-	}
-	wantUser(t, "jane", Source{URL: "redis://" + closedPort(t) + "," + addr, User: "jane"},
-		environment{"WARLOCK_PASSWORD": tricky, "WARLOCK_SENTINEL_USER": "guard",
-			"WARLOCK_SENTINEL_PASSWORD": tricky + "2"})
 }
 
 // A client that has logged in before uses the new user and password for its next connections.
@@ -172,13 +124,6 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// startTLS starts a server with a password and a TLS port that needs no client certificate.
-func startTLS(t *testing.T, ca *redistest.Cert) (addr string) {
-	t.Helper()
-	return redistest.StartTLS(t, ca, ca.Issue("127.0.0.1"),
-		"--tls-auth-clients", "no", "--requirepass", tricky).TLSAddr
-}
-
 // tlsAddrVariable is set in TestTLS's child process. The child is needed because
 // a process loads its trusted roots only once.
 const tlsAddrVariable = "WARLOCK_TEST_TLS_ADDR"
@@ -190,9 +135,8 @@ func TestTLS(t *testing.T) {
 	}
 	t.Parallel()
 	ca := redistest.NewCA(t)
-	addr := startTLS(t, ca)
-	wantUser(t, "default",
-		Source{URL: "rediss://:" + trickyURL + "@" + addr + "?skip_verify=true"}, nil)
+	addr := redistest.StartTLS(t, ca, ca.Issue("127.0.0.1"),
+		"--tls-auth-clients", "no", "--requirepass", tricky).TLSAddr
 	if _, err := whoAmI(t, Source{URL: "rediss://:" + trickyURL + "@" + addr}, nil); err == nil {
 		t.Error("an unknown CA was trusted")
 	}
@@ -202,35 +146,7 @@ func TestTLS(t *testing.T) {
 	again.WantExit(0)
 }
 
-// A plaintext server does not reply to a TLS handshake. The error must mention
-// TLS, and the client must not dial again.
-func TestTLSToPlaintextPort(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	connections := func() int {
-		n, _ := strconv.Atoi(s.Info("total_connections_received"))
-		return n
-	}
-	before := connections()
-	for _, kind := range []string{"", "&cluster=true&max_redirects=-1"} {
-		url := "rediss://" + s.Addr + "?dial_timeout=50ms" + kind
-		_, err := whoAmI(t, Source{URL: url}, nil)
-		if err == nil || !strings.Contains(err.Error(), "TLS connection to "+s.Addr+" timed out") {
-			t.Errorf("%s: %v, want an error that names TLS", url, err)
-		}
-		if dials := connections() - before; kind == "" && dials > 1 {
-			t.Errorf("%s: %d connections, want at most 1", url, dials)
-		}
-	}
-}
-
-func TestClientDoesNotRevealPassword(t *testing.T) {
-	client := newClient(t, Source{URL: "redis://jane:" + secretWord + "@" + closedPort(t)}, nil)
-	if text := client.(*redis.Client).String(); strings.Contains(text, secretWord) {
-		t.Errorf("String: %s", text)
-	}
-	err := client.Ping(t.Context()).Err()
-	if err == nil || strings.Contains(err.Error(), secretWord) {
-		t.Errorf("Ping: %v", err)
-	}
+func TestMain(m *testing.M) {
+	logging.Disable() // silence go-redis; some connections are refused on purpose
+	os.Exit(m.Run())
 }

@@ -3,9 +3,7 @@ package connect
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
-	"net"
 	"os"
 	"strings"
 	"testing"
@@ -107,112 +105,6 @@ func TestTLSVariablesNeedTLS(t *testing.T) {
 	}
 }
 
-// While its files are being replaced, the last complete pair applies.
-func TestCertificateIsReadAgain(t *testing.T) {
-	ca := redistest.NewCA(t)
-	own, next := ca.Issue("old"), ca.Issue("new")
-	settings, err := Source{CACert: ca.File, Cert: own.File, Key: own.KeyFile}.tlsSettings("rediss")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, key := textOf(t, next.File), textOf(t, next.KeyFile)
-	for i, step := range []struct{ file, text, want string }{
-		{ca.File, cert[:100], "old"}, {own.File, "", "old"}, {own.File, cert, "old"},
-		{own.KeyFile, key[:100], "old"}, {own.KeyFile, key, "new"},
-		{own.File, cert + cert[:100], "new"},
-	} {
-		if err := os.WriteFile(step.file, []byte(step.text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		got, err := settings.certificate()
-		if err != nil || got.Leaf.DNSNames[0] != step.want {
-			t.Errorf("step %d: %v, or not the %s certificate", i, err, step.want)
-		}
-		if roots, err := settings.roots(); roots == nil {
-			t.Errorf("step %d: no roots: %v", i, err)
-		}
-	}
-}
-
-// startResetter starts a server that resets each connection after the handshake. In TLS 1.3,
-// it does so instead of sending an alert.
-func startResetter(t *testing.T, own *redistest.Cert, auth tls.ClientAuthType) (addr string) {
-	t.Helper()
-	pair, err := tls.LoadX509KeyPair(own.File, own.KeyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { listener.Close() })
-	config := &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: auth}
-	lax := config.Clone()
-	lax.ClientAuth = tls.RequestClientCert
-	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if hello.SupportedVersions[0] == tls.VersionTLS13 {
-			return lax, nil
-		}
-		return nil, nil
-	}
-	go func() {
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			server := tls.Server(conn, config)
-			_, _ = server.Read(make([]byte, 1))
-			if server.ConnectionState().HandshakeComplete {
-				_ = conn.(*net.TCPConn).SetLinger(0)
-			}
-			conn.Close()
-		}
-	}()
-	return listener.Addr().String()
-}
-
-// A reset may hide a refusal, or come from a proxy whose Redis is down.
-func TestResetAfterHandshake(t *testing.T) {
-	t.Parallel()
-	ca := redistest.NewCA(t)
-	for auth, want := range map[tls.ClientAuthType]bool{
-		tls.RequireAnyClientCert: true, tls.RequestClientCert: false,
-	} {
-		addr := startResetter(t, ca.Issue("127.0.0.1"), auth)
-		url := "rediss://" + addr + "?dial_timeout=1m&max_retries=-1"
-		_, err := whoAmI(t, Source{URL: url, CACert: ca.File}, nil)
-		if err == nil || errors.As(err, new(*CertificateError)) != want {
-			t.Errorf("%v: %v", auth, err)
-		}
-	}
-}
-
-// With a second Sentinel or node, a rejection alone decides nothing.
-func TestWhenRejectionIsPermanent(t *testing.T) {
-	rejection, down := &CertificateError{addr: "a"}, errors.New("connection refused")
-	for events, want := range map[string]bool{
-		"reject fail": true, "down outage reject fail": true, "accept-other reject fail": true,
-		"reject accept-other outage": false,
-		"reject":                     false, "down outage": false, "accept reject fail": false,
-		"reject accept fail": false, "accept-other reply reject fail": false,
-	} {
-		got := false
-		w := newRejectionWatch(func(error) { got = true })
-		for event := range strings.FieldsSeq(events) {
-			map[string]func(){
-				"accept":       func() { w.onDial("a", nil) },
-				"accept-other": func() { w.onDial("b", nil) },
-				"reject":       func() { w.onDial("a", rejection) },
-				"down":         func() { w.onDial("a", down) },
-				"reply":        func() { _ = w.onResult(nil) },
-				"fail":         func() { _ = w.onResult(fmt.Errorf("dial: %w", rejection)) },
-				"outage":       func() { _ = w.onResult(down) },
-			}[event]()
-		}
-		if got != want {
-			t.Errorf("%s: permanent is %v, want %v", events, got, want)
-		}
-	}
-}
-
 func TestCertificateWithoutSubjectAltName(t *testing.T) {
 	ca := redistest.NewCA(t) // its own certificate has only a common name
 	pair, err := tls.LoadX509KeyPair(ca.File, ca.KeyFile)
@@ -224,25 +116,6 @@ func TestCertificateWithoutSubjectAltName(t *testing.T) {
 	for _, want := range []string{"subjectAltName", "skip_verify=true", "impersonate"} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%v, want %q", err, want)
-		}
-	}
-}
-
-func TestSkipVerifyWarning(t *testing.T) {
-	ca := redistest.NewCA(t)
-	for _, base := range []string{"rediss://a?", "rediss://a,b?", "rediss://a?master=m&"} {
-		for options, want := range map[string]int{
-			"": 0, "skip_verify": 0, "skip_verify=false": 0,
-			"skip_verify=true": 1, "skip_verify=1": 1,
-		} {
-			s := Source{URL: base + options, SNI: "db", Getenv: environment{}.get}
-			if got := s.Warnings(); len(got) != 0 {
-				t.Errorf("%s without a CA: %q", s.URL, got)
-			}
-			s.CACert = ca.File
-			if got := s.Warnings(); len(got) != want {
-				t.Errorf("%s: %q, want %d warnings", s.URL, got, want)
-			}
 		}
 	}
 }

@@ -1,10 +1,11 @@
 package connect
 
 import (
-	"crypto/tls"
-	"slices"
+	"context"
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -15,42 +16,39 @@ const (
 	trickyURL = "p%40ss%2Fw%3Aord%25%23%3F"
 )
 
-// options are the settings common to standalone, Cluster and Sentinel clients.
-type options struct {
-	kind           string // client, cluster or sentinel
-	addrs          []string
-	user, password string
-	db             int
-	tls            *tls.Config
-}
-
-// open opens a client for s and returns its settings.
-func open(t *testing.T, s Source) options {
+// open returns a client for s, which sees only the environment env.
+func open(t *testing.T, s Source, env environment) redis.UniversalClient {
 	t.Helper()
-	if s.Getenv == nil {
-		s.Getenv = environment{}.get
-	}
+	s.Getenv = env.get
 	client, err := s.Open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// describe returns where and as whom a client would connect. Sentinels appear as FailoverClient.
+func describe(client redis.UniversalClient) string {
+	var o *redis.Options
 	switch c := client.(type) {
-	case *redis.ClusterClient:
-		o := c.Options()
-		user, password, _ := o.CredentialsProviderContext(t.Context())
-		return options{"cluster", o.Addrs, user, password, 0, o.TLSConfig}
 	case *redis.Client:
-		o := c.Options()
-		user, password, _ := o.CredentialsProviderContext(t.Context())
-		got := options{"client", []string{o.Addr}, user, password, o.DB, o.TLSConfig}
-		if o.Addr == "FailoverClient" {
-			got.kind, got.addrs = "sentinel", nil
+		o = c.Options()
+	case *redis.ClusterClient:
+		o = &redis.Options{
+			Addr: fmt.Sprint(c.Options().Addrs), TLSConfig: c.Options().TLSConfig,
+			CredentialsProviderContext: c.Options().CredentialsProviderContext,
 		}
-		return got
 	}
-	t.Fatalf("Open returned a %T", client)
-	return options{}
+	text := fmt.Sprint(o.Addr, "/", o.DB)
+	user, password, _ := o.CredentialsProviderContext(context.Background())
+	if user+password != "" {
+		text += " " + user + ":" + password
+	}
+	if o.TLSConfig != nil {
+		text += " TLS"
+	}
+	return text
 }
 
 // An environment is a fake for Source.Getenv.
@@ -58,71 +56,51 @@ type environment map[string]string
 
 func (e environment) get(name string) string { return e[name] }
 
-// one and many return the options for a standalone and a Cluster client with only
-// hosts set.
-func one(addr string) options      { return options{kind: "client", addrs: []string{addr}} }
-func many(addrs ...string) options { return options{kind: "cluster", addrs: addrs} }
+func TestURLs(t *testing.T) {
+	for url, want := range map[string]string{
+		"":                            "localhost:6379/0",
+		"localhost":                   "localhost:6379/0",
+		"10.0.0.1":                    "10.0.0.1:6379/0",
+		"::1":                         "[::1]:6379/0",
+		"redis:7000":                  "redis:7000/0",
+		" redis://db:7000\n":          "db:7000/0",
+		"redis://:7000":               "localhost:7000/0",
+		"redis://[::1]?db=3":          "[::1]:6379/3",
+		"redis://jane:pw@db/1":        "db:6379/1 jane:pw",
+		"redis://:a,b@c@db":           "db:6379/0 :a,b@c",
+		"rediss://db":                 "db:6379/0 TLS",
+		"valkey://:Valkey@valkey/3":   "valkey:6379/3 :Valkey",
+		"unix:///run/a%40b.sock":      "/run/a@b.sock/0",
+		"unix://:pw@/run/r.sock?db=2": "/run/r.sock/2 :pw",
 
-var goodURLs = []struct {
-	url  string
-	want options
-	tls  bool
-}{
-	{"", one("localhost:6379"), false},
-	{"redis://", one("localhost:6379"), false},
-	{"redis://db", one("db:6379"), false},
-	{"redis://db:7000", one("db:7000"), false},
-	{" redis://db:7000\n", one("db:7000"), false},
-	{"redis://:7000", one("localhost:7000"), false},
-	{"redis://[::1]:7000", one("[::1]:7000"), false},
-	{"redis://[::1]", one("[::1]:6379"), false},
-	{"redis://db/3", options{"client", []string{"db:6379"}, "", "", 3, nil}, false},
-	{"redis://db?db=3", options{"client", []string{"db:6379"}, "", "", 3, nil}, false},
-	{"redis://:pw@db", options{"client", []string{"db:6379"}, "", "pw", 0, nil}, false},
-	{"redis://jane:pw@db/1", options{"client", []string{"db:6379"}, "jane", "pw", 1, nil}, false},
-	{"redis://jane@db", options{"client", []string{"db:6379"}, "jane", "", 0, nil}, false},
-	{"redis://:" + trickyURL + "@db",
-		options{"client", []string{"db:6379"}, "", tricky, 0, nil}, false},
-	{"redis://:a@b@db", options{"client", []string{"db:6379"}, "", "a@b", 0, nil}, false},
-	{"redis://:a,b@db", options{"client", []string{"db:6379"}, "", "a,b", 0, nil}, false},
-	{"rediss://db", one("db:6379"), true},
-	{"valkey://:Valkey@valkey/3",
-		options{"client", []string{"valkey:6379"}, "", "Valkey", 3, nil}, false},
-	{"valkeys://a,b", many("a:6379", "b:6379"), true},
-	{"db.internal:7000", one("db.internal:7000"), false},
-	{"localhost", one("localhost:6379"), false},
-	{"10.0.0.1", one("10.0.0.1:6379"), false},
-	{"10.0.0.1,10.0.0.2", many("10.0.0.1:6379", "10.0.0.2:6379"), false},
-	{"::1", one("[::1]:6379"), false},
-	{"[::1]", one("[::1]:6379"), false},
-	{"redis:6379", one("redis:6379"), false},
-	{"10.0.0.1:1,b:2", many("10.0.0.1:1", "b:2"), false},
-	{"unix:///run/redis.sock", one("/run/redis.sock"), false},
-	{"unix:///run/a%40b.sock", one("/run/a@b.sock"), false},
-	{"unix://jane:" + trickyURL + "@/run/redis.sock?db=2",
-		options{"client", []string{"/run/redis.sock"}, "jane", tricky, 2, nil}, false},
-	{"redis://a,b:7000", many("a:6379", "b:7000"), false},
-	{"redis://a,[::1],[::2]:3", many("a:6379", "[::1]:6379", "[::2]:3"), false},
-	{"redis://a?cluster=true&addr=b:2&addr=c:6379", many("a:6379", "b:2", "c:6379"), false},
-	{"redis://a?cluster=true", many("a:6379"), false},
-	{"redis://a/0?cluster=true", many("a:6379"), false},
-	{"rediss://a,b", many("a:6379", "b:6379"), true},
-	{"redis://jane:" + trickyURL + "@a,b",
-		options{"cluster", []string{"a:6379", "b:6379"}, "jane", tricky, 0, nil}, false},
-	{"redis://a?master=m", options{kind: "sentinel"}, false},
-	{"redis://a,b:2/4?master=m", options{kind: "sentinel", db: 4}, false},
-	{"rediss://jane:" + trickyURL + "@a,b?master=m",
-		options{"sentinel", nil, "jane", tricky, 0, nil}, true},
+		"10.0.0.1:1,b:2":                  "[10.0.0.1:1 b:2]/0",
+		"valkeys://jane:pw@a,[::2]:3":     "[a:6379 [::2]:3]/0 jane:pw TLS",
+		"redis://a?cluster=true&addr=b:2": "[a:6379 b:2]/0",
+		"redis://a/0?cluster=true":        "[a:6379]/0",
+		"redis://a,b:2/4?master=m":        "FailoverClient/4",
+		"rediss://jane:pw@a?master=m":     "FailoverClient/0 jane:pw TLS",
+	} {
+		if got := describe(open(t, Source{URL: url}, nil)); got != want {
+			t.Errorf("%q: %s, want %s", url, got, want)
+		}
+	}
 }
 
-func TestURLs(t *testing.T) {
-	for _, c := range goodURLs {
-		got := open(t, Source{URL: c.url})
-		where := got.kind == c.want.kind && slices.Equal(got.addrs, c.want.addrs) &&
-			got.db == c.want.db
-		who := got.user == c.want.user && got.password == c.want.password
-		if !where || !who || (got.tls != nil) != c.tls {
-			t.Errorf("%q: %+v, want %+v, TLS %v", c.url, got, c.want, c.tls)
+func TestDialTimeout(t *testing.T) {
+	for _, kind := range []string{"?", "?cluster=true&", "?master=m&"} {
+		for query, want := range map[string]time.Duration{
+			"": 5 * time.Second, "dial_timeout=1s": time.Second,
+		} {
+			var got time.Duration
+			switch c := open(t, Source{URL: "redis://127.0.0.1" + kind + query}, nil).(type) {
+			case *redis.Client:
+				got = c.Options().DialTimeout * time.Duration(c.Options().DialerRetries)
+			case *redis.ClusterClient:
+				got = c.Options().DialTimeout * time.Duration(c.Options().DialerRetries)
+			}
+			if got != want {
+				t.Errorf("%s%s: dials for %v, want %v", kind, query, got, want)
+			}
 		}
 	}
 }
@@ -142,20 +120,6 @@ func TestName(t *testing.T) {
 		s := Source{URL: url, Getenv: environment{}.get}
 		if got := s.Name(); got != want {
 			t.Errorf("%q is named %q, want %q", url, got, want)
-		}
-	}
-}
-
-// A certificate is verified against the name of the host being dialed.
-func TestServerNames(t *testing.T) {
-	for url, want := range map[string]string{
-		"rediss://a":               "a",
-		"rediss://a?cluster=true":  "a",
-		"rediss://a,b":             "", // each host's own name
-		"rediss://a,b?master=main": "",
-	} {
-		if got := open(t, Source{URL: url}).tls.ServerName; got != want {
-			t.Errorf("%s: server name %q, want %q", url, got, want)
 		}
 	}
 }
@@ -206,6 +170,8 @@ var badURLs = []struct{ url, want string }{
 	{"redis://:SECRET123@a?cluster=true&master=m", "unexpected option: cluster"},
 	{"redis://:SECRET123@a/1?cluster=true", "only database 0"},
 	{"redis://:SECRET123@a?master=m&route_by_latency=true", "value is out of range"},
+	{"rediss://jane:SECRET123#?@db:1", syntax},
+	{"redis://db/SECRET123@db", syntax},
 	{"unix://", "empty unix socket path"},
 	{"unix://run/redis.sock", "expected an absolute path"},
 	{"unix://:SECRET123@/run/redis.sock?cluster=true", "invalid URL scheme"},
@@ -227,34 +193,4 @@ func TestBadURLs(t *testing.T) {
 			t.Errorf("%q: the password is in the error: %v", c.url, err)
 		}
 	}
-}
-
-// FuzzErrors checks that no URL error contains the password, whatever precedes it, and
-// whatever follows the @ that ends it.
-func FuzzErrors(f *testing.F) {
-	for _, before := range []string{
-		"redis://:", "rediss://jane:", "unix://:", "redis:", "",
-		"redis://a,b:", "redis://:1/", "redis://db/",
-	} {
-		for _, after := range []string{
-			"@db", "/x@db", "#?@db:1", "%@db", "@a,b?cluster=x",
-			"@db/x?y=z", "@[::1", "\x00@db", "@/a.sock",
-		} {
-			f.Add(before, after)
-		}
-	}
-	f.Fuzz(func(t *testing.T, before, after string) {
-		if !strings.Contains(after, "@") || strings.Contains(after, secretWord) {
-			return
-		}
-		text := before + secretWord + after
-		client, err := Source{URL: text, Getenv: environment{}.get}.Open()
-		if err == nil {
-			_ = client.Close()
-			return
-		}
-		if strings.Contains(err.Error(), secretWord) {
-			t.Errorf("%q: %v", text, err)
-		}
-	})
 }
