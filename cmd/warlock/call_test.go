@@ -102,8 +102,14 @@ func (c *call) wait(status int) *call {
 // after checks how long the call took.
 func (c *call) after(d time.Duration) *call {
 	c.t.Helper()
-	if c.took != d {
-		c.t.Errorf("%q took %v, want %v", c.args, c.took, d)
+	return c.between(d, d)
+}
+
+// between checks how long the call took, if that depends on jitter or on polling.
+func (c *call) between(least, most time.Duration) *call {
+	c.t.Helper()
+	if c.took < least || c.took > most {
+		c.t.Errorf("%q took %v, want %v to %v", c.args, c.took, least, most)
 	}
 	return c
 }

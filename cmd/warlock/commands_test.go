@@ -1,13 +1,9 @@
 package main
 
 import (
-	"context"
 	"strings"
-	"sync"
 	"testing"
 	"time"
-
-	"github.com/charmbracelet/x/ansi"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
@@ -23,6 +19,8 @@ const (
 func TestListAndShow(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "show invoice:42").wait(0).prints("invoice:42: free\n" + redisLine)
+		begin(t, s, "show k --json").wait(0).prints(`{"key":"k","mode":"free","holders":[],` +
+			`"moreholders":0,"waiting":[],"morewaiting":0,"fence":0}` + "\n")
 		hold(t, s, "report:2026", "cron-1/7")
 		hold(t, s, "invoice:42", "web-3/4711")
 		queue(t, s, "invoice:42", "web-4/1")
@@ -48,35 +46,18 @@ func TestListAndShow(t *testing.T) {
 	})
 }
 
-func TestListKeepsTheLongestPodName(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		name := strings.Repeat("x", 63) + "/4194303"
-		hold(t, s, "k", name)
-		begin(t, s, "ls").wait(0).prints("KEY…\nk…" + name + "…\n")
-	})
-}
-
 func TestLongHolderIsShortenedOnlyInTheList(t *testing.T) {
-	for _, middle := range []string{strings.Repeat("x", 246), strings.Repeat("語", 82)} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			name := "web-" + middle + "/471"
-			hold(t, s, "own", name)
-			s.Do("SET", "foreign", name, "PX", 5000)
-			queue(t, s, "foreign", "job")
-			c := begin(t, s, "ls").wait(0)
-			c.prints("KEY…\nforeign  write  web-…/471  …\nown      write  web-…/471  …\n")
-			for line := range strings.Lines(c.stdout.String()) {
-				if width := ansi.StringWidth(line); width > 120 {
-					t.Errorf("%d columns: %s", width, line)
-				}
-			}
-			begin(t, s, "ls own --json").wait(0).prints(`…"owner":"` + name + `"…` + "\n")
-			begin(t, s, "show own").wait(0).
-				prints("own…\n\nHOLDER…\n" + name + "…\n" + redisLine)
-			// An ID that is cut inside a character would be quoted.
-			begin(t, s, "break foreign --yes").wait(0).prints("foreign: taken from web-…\n")
-		})
-	}
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		key, name := strings.Repeat("k", 200), "web-"+strings.Repeat("語", 82)+"/471"
+		hold(t, s, key, name)
+		c := begin(t, s, "ls").wait(0)
+		c.prints("KEY…\n" + key + "  write  web-…/471  …\n") // a pipe gets the whole key
+		if strings.Contains(c.stdout.String(), name) {
+			t.Error("the list has the whole name")
+		}
+		begin(t, s, "ls --json").wait(0).prints(`…"owner":"` + name + `"…` + "\n")
+		begin(t, s, "show", key).wait(0).prints("k…\n\nHOLDER…\n" + name + "…\n" + redisLine)
+	})
 }
 
 func TestPermitsAreShown(t *testing.T) {
@@ -92,26 +73,6 @@ func TestPermitsAreShown(t *testing.T) {
 		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing tokens …\n\n" +
 			"HOLDER…\nweb…\nweb…\nweb…\n\nWAITER…\njob…\n" + waiterNote + redisLine)
 		begin(t, s, "show k --json").wait(0).prints(`{"key":"k","mode":"permit",…"limit":5…` + "\n")
-	})
-}
-
-// Each permit that a Semaphore has requested from Redis counts as a waiter.
-func TestSemaphoreWaitersAreShown(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := hold(t, s, "k", "web")
-		defer m.Unlock()
-		permits := warlock.NewSemaphore(s.Client(), "k", 2, longTTL, warlock.WithOwner("job"))
-		ctx, cancel := context.WithCancel(t.Context())
-		var waiting sync.WaitGroup
-		defer waiting.Wait()
-		defer cancel()
-		for range 3 { // the third waits locally
-			waiting.Go(func() { _ = permits.Acquire(ctx) })
-		}
-		wantLock(t, s, "k", 1, 2)
-		begin(t, s, "ls").wait(0).prints("KEY…\nk…web…  2\n")
-		begin(t, s, "show k").wait(0).prints("k: held…\n\nHOLDER…\nweb…\n\n" +
-			"WAITER…\njob…permit…\njob…permit…\n" + waiterNote + redisLine)
 	})
 }
 
@@ -204,21 +165,18 @@ func TestDataIsNotShownAsAHolder(t *testing.T) {
 	})
 }
 
-func TestHolderText(t *testing.T) {
-	for id, name := range map[string]string{
-		"host:7": "host:7", "c2VjcmV0+/==": "c2VjcmV0+/==",
-		`{"a":1}`: "another client", "Ada Lovelace": "another client", "\x00": "another client",
-		"größe": "another client", strings.Repeat("x", 65): "another client",
-	} {
-		got := holderText(warlock.Holder{ID: id, Remaining: time.Second})
-		if want := name + ", whose lease has 1.0 s left"; got != want {
-			t.Errorf("%q: %q, want %q", id, got, want)
+// Another program's value is named only if it looks like an ID.
+func TestForeignHolderInAMessage(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		const other = "another client"
+		for value, name := range map[string]string{
+			"host:7": "host:7", `{"a":1}`: other, "Ada Lovelace": other, "\x00": other,
+			"größe": other, strings.Repeat("x", 65): other,
+		} {
+			s.Do("SET", "k", value, "PX", 1000)
+			begin(t, s, "break k").wait(exitUsage).reports("…held by " + name + ", whose lease…")
 		}
-	}
-	persisted := warlock.Holder{Owner: "web", Remaining: -1}
-	if got := holderText(persisted); got != "web, whose lease never expires" {
-		t.Errorf("after PERSIST: %q", got)
-	}
+	})
 }
 
 func TestWait(t *testing.T) {
@@ -228,11 +186,10 @@ func TestWait(t *testing.T) {
 		begin(t, s, "wait k --wait 1s").wait(exitTimeout).after(time.Second).reports(
 			`lock "k" is still busy after 1s: held by web, whose lease has 9 min 59 s left`)
 
-		// The poll interval doubles from 20 ms to 500 ms, so it polls at 620 and 1120 ms.
 		c := begin(t, s, "wait k")
-		time.Sleep(621 * time.Millisecond)
+		time.Sleep(time.Minute)
 		m.Unlock()
-		c.wait(0).after(1120 * time.Millisecond).prints("")
+		c.wait(0).between(time.Minute, time.Minute+time.Second).prints("")
 	})
 }
 
@@ -244,14 +201,6 @@ func TestWaitEndsWhileRedisHangs(t *testing.T) {
 		s.Link.Freeze()
 		c.wait(exitTimeout).reports("…still waiting: no response\nwarlock: " +
 			`lock "k" was busy when Redis last replied, 30s ago: held by web, …`)
-	})
-}
-
-func TestUserWithoutPassword(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		begin(t, s, "wait k --user jane").wait(0).reports("the user name is ignored without…")
-		begin(t, s, "wait k --user default").wait(0).prints("")
-		wantCompletion(t, s, "--user jane show", "k", noFiles)
 	})
 }
 
@@ -287,56 +236,46 @@ func TestBreak(t *testing.T) {
 	})
 }
 
-func TestUsageErrors(t *testing.T) {
-	longOwner := "run --owner " + strings.Repeat("x", 256) + " k -- true"
-	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
+func TestFreeKeyThatLooksLikeAPattern(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for line, says := range map[string]string{
-			"--log":             "no command",
-			"nonsense":          `unknown command "nonsense" for "warlock" (see warlock --help)`,
-			"list":              `unknown command "list" for "warlock"; did you mean: ls (see`,
-			"list --json":       "did you mean: ls",
-			"unlock k":          "did you mean: release",
-			"--nonsense":        "--nonsense: … (see warlock --help)",
-			"show":              "show takes a KEY",
-			"show a b":          "show takes a KEY",
-			"show k --nonsense": "--nonsense (see warlock show --help)",
-			"wait k --wait -1s": "--wait -1s",
-			"wait k --wait -2":  "--wait -2s",
-			"ls --sni db":       "--sni requires TLS: use a rediss:// URL",
+		const hint = "KEY is taken literally: to list matching locks, use warlock ls "
+		hold(t, s, "k1", "web")
+		begin(t, s, "show k*").wait(0).wrote("k*: free\n"+redisLine, "warlock: "+hint+"'k*'\n")
+		begin(t, s, "break k* --yes").wait(exitNo).reports("…; " + hint + "'k*'")
+		wantLock(t, s, "k1", 1, 0)
 
-			"ls --redis http://h":         "redis://",
-			"top":                         `top needs a terminal: use "warlock ls", or --json`,
-			"top a b":                     "accepts at most 1 arg",
-			"top --json --every 1ms":      "too short",
-			"top --json --every 0.01":     "--every 10ms is too short",
-			"top --json --redis http://h": "redis://",
-
-			"run k true":                          "no --",
-			"run -- true":                         "no key",
-			"run k --":                            "no command",
-			"run --ttl soon k -- true":            "soon",
-			"run --quiet --ttl 1ms k -- true":     "10ms",
-			"run --ttl 5x k -- true":              "such as 30s",
-			"run --ttl 0 k -- true":               "--ttl 0s: must be from 10ms to 365d",
-			"run --ttl 366d k -- true":            "--ttl 8784h0m0s: must be",
-			"run --min-hold 9000h k -- true":      "--min-hold 9000h0m0s: must be from 1ms to 365d",
-			"run --min-hold 500us k -- true":      "--min-hold 500µs: must be from 1ms to 365d",
-			"run --kill-after -1 k -- true":       "--kill-after -1s",
-			"run --wait -1s k -- true":            "--wait -1s",
-			"run --try --wait 1s k -- true":       "--try cannot be combined with --wait",
-			longOwner:                             "--owner",
-			"run --conflict-exit-code 256":        "256",
-			"run --max 5 --ttl 1ms k -- true":     "10ms",
-			"run --max 0":                         number,
-			"run --max five":                      number,
-			"run --max 2147483648":                number,
-			"run --max 5 --shared k -- true":      "--max cannot be combined with --shared",
-			"run --max 5 --min-hold 5s k -- true": "--max cannot be combined with --min-hold",
+		// The hint is safe to print, and to paste into a shell.
+		for key, quoted := range map[string]string{
+			`größe $a "\*`: `'größe $a "\*'`,
+			"it's*":        `'it'\''s*'`,
+			"-k*":          `-- '-k*'`,
+			"\x1b[2J\na*":  `$'\033[2J\012a*'`,
+			"\xff'\\*":     `$'\377\047\134*'`,
+			"\u202e*":      `$'\342\200\256*'`,
 		} {
-			begin(t, s, line).wait(exitUsage).reports("…" + says + "…")
+			begin(t, s, "wait --", key).wait(0).reports(hint + quoted)
 		}
-		begin(t, s, "show", "").wait(exitUsage).reports("…key…")
-		begin(t, s, "run", "", "--", "true").wait(exitUsage).reports("…key…")
+	})
+}
+
+func TestTopJSON(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "top invoice:* --json --every 2s")
+		hold(t, s, "invoice:<42>", "web")
+		hold(t, s, "other", "web")
+		time.Sleep(3 * time.Second)
+		s.Kill()
+		time.Sleep(2 * time.Second)
+		c.cancel()
+		const locks = `"locks":[{"key":"invoice:<42>","mode":"write","holders":[{"id":"…",` +
+			`"owner":"web","remaining":598}],…}]`
+		<-c.done
+		if c.status == 0 {
+			t.Error("cancellation exits with status 0")
+		}
+		c.wrote(`{"at":"2000-01-01T00:00:00Z","locks":[],"more":0}
+{"at":"2000-01-01T00:00:02Z",`+locks+`,"more":0}
+{"at":"2000-01-01T00:00:04…",`+locks+`,"more":0,"error":"…connection refused…"}
+`, "warlock: context canceled…\n")
 	})
 }

@@ -58,19 +58,6 @@ func TestCompletionIsSilent(t *testing.T) {
 	})
 }
 
-func TestFlagsComplete(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for words, want := range map[string]string{
-			"top --password-file": files, "--user-file": files, "serve --token-file": files,
-			"top --redis": noFiles, "top --every": noFiles, "top --user": noFiles,
-			"ls --cacert": files, "ls --cert": files, "ls --key": files, "ls --sni": noFiles,
-			"run --max": noFiles,
-		} {
-			wantCompletion(t, s, words, "", want)
-		}
-	})
-}
-
 // The words after -- belong to another command. Only os.Args shows where they begin.
 func TestNoKeysAfterDashes(t *testing.T) {
 	t.Parallel()

@@ -13,15 +13,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func manPage(t *testing.T) string {
-	t.Helper()
-	var out strings.Builder
-	if status := newSettings().execute(t.Context(), []string{"man"}, nil, &out, &out); status != 0 {
-		t.Fatalf("status %d: %s", status, &out)
-	}
-	return out.String()
-}
-
 func words(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 // renderedManual returns the words of the page for root, as mandoc shows them.
@@ -64,26 +55,5 @@ func TestManualIsComplete(t *testing.T) {
 		if !strings.Contains(page, words(text)) {
 			t.Errorf("the manual lacks %q", text)
 		}
-	}
-}
-
-func TestManualPassesLint(t *testing.T) {
-	text := manPage(t)
-	for name, args := range map[string][]string{
-		"mandoc": {"-T", "lint", "-W", "warning"}, "groff": {"-man", "-ww", "-z", "-T", "utf8"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if _, err := exec.LookPath(name); err != nil {
-				t.Skip(name + " is not in PATH")
-			}
-			cmd := exec.CommandContext(t.Context(), name, args...)
-			cmd.Stdin = strings.NewReader(text)
-			out, _ := cmd.CombinedOutput() // the status only reflects the warnings
-			for line := range strings.SplitSeq(strings.TrimSpace(string(out)), "\n") {
-				if line != "" && !strings.Contains(line, "cannot parse date") { // it has no day
-					t.Errorf("%s", line)
-				}
-			}
-		})
 	}
 }

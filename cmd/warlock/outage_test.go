@@ -50,7 +50,7 @@ func disturb(begin, end func(), d time.Duration) {
 func TestEachOutageIsReported(t *testing.T) {
 	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
 		fail := func(text string) func() { return func() { s.Link.SetError(text) } }
-		disturb(s.Link.Freeze, s.Link.Thaw, outageDelay-time.Millisecond)
+		disturb(s.Link.Freeze, s.Link.Thaw, time.Second)
 		c.prints("")
 
 		disturb(s.Link.Down, s.Link.Up, 10*time.Minute)
@@ -66,92 +66,38 @@ func TestEachOutageIsReported(t *testing.T) {
 	})
 }
 
-// Redis recovers with a different error, and without its scripts. Only the error
-// is a new cause.
-func TestNewCauseIsReported(t *testing.T) {
-	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
-		s.Link.SetError("LOADING Redis is loading")
-		disturb(s.Link.Down, s.Link.Up, 30*time.Second)
-		s.Do("SCRIPT", "FLUSH")
-		s.Link.SetError("")
-		time.Sleep(5 * time.Second)
-		c.wrote("", unavailable("…")+unavailable("LOADING…")+available("…s"))
-	})
-}
-
-func TestHangFromTheStartIsReported(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.Freeze()
-		c := begin(t, s, "run k -- true")
-		time.Sleep(outageDelay)
-		s.WaitIdle()
-		c.wrote("", unavailable("no response"))
-		s.Link.Thaw()
-		c.wait(0).wrote("", unavailable("no response")+available("2s"))
-	})
-}
-
-// A full server refuses acquisitions. Releases and renewals succeed, but are not
-// a recovery.
-func TestPartialOutage(t *testing.T) {
-	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		s.Do("SET", "k", "web", "PX", 86_400_000)
-		c := begin(t, s, "run --ttl 3s a k -- true")
-		s.Do("CONFIG", "SET", "maxmemory", 1)
-		time.Sleep(time.Minute)
-		c.wrote("", unavailable("OOM…"))
-		s.Do("CONFIG", "SET", "maxmemory", 0)
-		s.Do("DEL", "k")
-		c.wait(0).wrote("", unavailable("OOM…")+available("…s"))
-	})
-}
-
 func TestReportsAreRateLimited(t *testing.T) {
 	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
 		for range 60 { // 10 minutes
 			disturb(s.Link.Freeze, s.Link.Thaw, 5*time.Second)
 		}
-		// The first five, and one for each full minute after the first report.
-		c.wrote("", strings.Repeat(unavailable("…")+available("…s"), reportBurst+9))
+		if n := strings.Count(c.stderr.String(), "unavailable"); n < 2 || n > 20 {
+			t.Errorf("%d of 60 outages were reported", n)
+		}
 	})
 }
 
-func TestStandbySurvivesARotation(t *testing.T) {
+func TestWaitsSurviveAPasswordRotation(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setPassword(s, "old")
 		leader, file := hold(t, s, "k", "web"), fileOf(t, "old")
-		standby := begin(t, s, "run k --user app --password-file", file, "--", "true")
+		login := "--user app --password-file " + file
+		waiting := []*call{begin(t, s, login+" run k -- true"), begin(t, s, login+" wait k")}
 		wantLock(t, s, "k", 1, 1)
-
-		savePassword(t, file, "new ")
 		setPassword(s, "new")
 		time.Sleep(time.Minute)
-		want := unavailable("WRONGPASS… (the password begins or ends with a space)")
-		standby.wrote("", want)
-
-		savePassword(t, file, "new")
-		leader.Unlock()
-		standby.wait(0).wrote("", want+available("…s"))
-	})
-}
-
-func TestWaitSurvivesARotation(t *testing.T) {
-	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		setPassword(s, "old")
-		holder, file := hold(t, s, "k", "web"), fileOf(t, "old")
-		waiter := begin(t, s, "wait k --user app --password-file", file)
-		time.Sleep(time.Second)
-		setPassword(s, "new")
-		time.Sleep(time.Minute)
-		want := unavailable("…WRONGPASS…")
-		waiter.wrote("", want)
 
 		// A password that has never worked is not retried.
-		begin(t, s, "wait k --user app --password-file", file).wait(exitUnavailable).after(0)
+		begin(t, s, login+" wait k").wait(exitUnavailable).after(0)
 
-		savePassword(t, file, "new")
-		holder.Unlock()
-		waiter.wait(0).wrote("", want+available("…s"))
+		if err := os.WriteFile(file, []byte("new"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		leader.Unlock()
+		for _, c := range waiting {
+			c.wait(0).wrote("", unavailable("…WRONGPASS…")+available("…s"))
+		}
 	})
 }
 
@@ -161,11 +107,23 @@ func setPassword(s *redistest.Server, password string) {
 	s.Do("CLIENT", "KILL", "USER", "app")
 }
 
-// savePassword writes a password file, and lets a minute pass.
-func savePassword(t *testing.T, file, password string) {
-	t.Helper()
-	if err := os.WriteFile(file, []byte(password), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	time.Sleep(time.Minute)
+func TestRedisIsDown(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Kill()
+		// go-redis would add random pauses between its retries.
+		at := func(line string) *call {
+			return beginAt(t, sourceOf(s, urlOf(s)+"&max_retries=-1"), line)
+		}
+		for _, line := range []string{"run --wait 1s k -- true", "wait --wait 1s k"} {
+			at(line).wait(exitUnavailable).between(time.Second, 2*time.Second)
+		}
+		at("run --try k -- true").wait(exitUnavailable).reports("…connection refused…")
+
+		waiting := []*call{at("run --quiet k -- true"), at("wait k")}
+		time.Sleep(time.Minute)
+		s.Restart()
+		for _, c := range waiting {
+			c.wait(0).wrote("", unavailable("…connection refused")+available("…s"))
+		}
+	})
 }

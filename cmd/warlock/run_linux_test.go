@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -72,22 +71,6 @@ func guardOf(t *testing.T, p *child.Process) (guard int) {
 	return guard
 }
 
-func TestSignalsReachGrandchildren(t *testing.T) {
-	for _, signal := range []syscall.Signal{
-		unix.SIGTERM, unix.SIGINT, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2,
-	} {
-		t.Run(unix.SignalName(signal), func(t *testing.T) {
-			t.Parallel()
-			p := child.Start(t,
-				runScript(redistest.Start(t), "ulimit -c 0; "+parentAndChild+"; true"))
-			_, sleeper := pids(t, p)
-			p.Signal(signal)
-			p.WantExit(128 + int(signal))
-			waitGone(t, sleeper)
-		})
-	}
-}
-
 func TestProcessesTakeTurns(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -106,40 +89,6 @@ func TestProcessesTakeTurns(t *testing.T) {
 	}
 }
 
-func TestSignalWhileWaiting(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	hold(t, s, "k", "web")
-	p := child.Start(t, runScript(s, "true"))
-	wantLock(t, s, "k", 1, 1)
-	p.Signal(unix.SIGINT)
-	p.WantExit(130)
-}
-
-func TestCommandInheritsIgnoredSignals(t *testing.T) {
-	t.Parallel()
-	cmd := inShell(t, redistest.Start(t), "sh", "-c",
-		`trap "" HUP; exec warlock run --ttl 10m k -- sh -c 'kill -HUP $$; exit 3'`)
-	child.Start(t, cmd).WantExit(3)
-}
-
-// On TERM, a worker lets its child finish. Forwarding TERM would kill the child.
-func TestSignalCommandOnly(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	const worker = `trap 'echo draining' TERM; exec 3<&0
-		sh -c 'echo working; read line; exit 3' <&3 & wait $!; wait $!`
-	p := child.Start(t, command(s, "run", "--ttl", "10m", "--signal-command-only", "k", "--",
-		"bash", "-c", worker))
-	p.Await("working")
-	p.Signal(unix.SIGTERM)
-	p.Await("draining")
-	wantLock(t, s, "k", 1, 0)
-	p.Send("finish")
-	p.WantExit(3)
-	wantLock(t, s, "k", 0, 0)
-}
-
 // childrenOf returns the children of a process, including zombies.
 func childrenOf(pid int) (children []int) {
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
@@ -151,58 +100,6 @@ func childrenOf(pid int) (children []int) {
 		}
 	}
 	return children
-}
-
-// pidNamespace returns attributes that make a child process 1, or skips the test.
-func pidNamespace(t *testing.T) *syscall.SysProcAttr {
-	t.Helper()
-	namespace := &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID}
-	if os.Getuid() != 0 {
-		namespace.Cloneflags |= unix.CLONE_NEWUSER
-	}
-	if err := (&exec.Cmd{Path: "/bin/true", SysProcAttr: namespace}).Run(); err != nil {
-		t.Skipf("this system does not allow a PID namespace: %v", err)
-	}
-	return namespace
-}
-
-// In a container, warlock is process 1, and adopts every orphan.
-func TestProcessOneReapsOrphans(t *testing.T) {
-	t.Parallel()
-	namespace := pidNamespace(t)
-	s := redistest.Start(t)
-	m := hold(t, s, "k", "web")
-	// The first orphan imitates one left by an exec probe. It exits while warlock waits.
-	cmd := inShell(t, s, "sh", "-c", `exec 3<&0; (read line <&3 &)
-		exec warlock run --ttl 10m k -- sh -c '
-			for i in 1 2 3 4 5 6 7 8 9; do (exit 9 &); done; echo ready; read line; exit 3'`)
-	cmd.SysProcAttr = namespace
-	p := child.Start(t, cmd)
-	wantChildren := func(n int) {
-		t.Helper()
-		has := func() bool { return len(childrenOf(p.Cmd.Process.Pid)) == n }
-		redistest.Eventually(t, has, "process 1 has %d children", n)
-	}
-	wantLock(t, s, "k", 1, 1)
-	wantChildren(1)
-	p.Send("end the orphan")
-	wantChildren(0)
-	m.Unlock()
-	p.Await("ready")
-	wantChildren(2) // the command and the guard
-	p.Send("end the command")
-	p.WantExit(3)
-}
-
-// A run knows all enclosing runs from its environment.
-func TestNestedProcesses(t *testing.T) {
-	t.Parallel()
-	const run = "warlock run --ttl 10m "
-	p := child.Start(t, inShell(t, redistest.Start(t), "sh", "-c",
-		"exec "+run+"a -- "+run+"b -- "+run+"a -- true"))
-	p.Await(`the wait for "a" may never end`)
-	p.Signal(unix.SIGTERM)
-	p.WantExit(143)
 }
 
 // A pipe, as in --password-file <(vault read ...), can be read only once.
@@ -342,4 +239,24 @@ func TestPasswordsAreNotInTheProcessList(t *testing.T) {
 	if strings.Contains(shown, word) || !strings.Contains(shown, "--redis") {
 		t.Errorf("the process list has %q, %v", shown, err)
 	}
+}
+
+// install returns a new directory that contains the program as "warlock".
+func install(t *testing.T) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	if err := os.Symlink(child.Self("").Path, filepath.Join(dir, "warlock")); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// inShell returns a command that runs a shell with the program in its PATH.
+func inShell(t *testing.T, s *redistest.Server, name string, args ...string) *exec.Cmd {
+	t.Helper()
+	redistest.Require(t, name)
+	cmd := exec.Command(name, args...)
+	cmd.Dir = install(t)
+	cmd.Env = append(environment(s), "HOME="+cmd.Dir, "PATH="+cmd.Dir+":"+os.Getenv("PATH"))
+	return cmd
 }

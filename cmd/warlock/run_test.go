@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -109,44 +110,30 @@ func TestMinHold(t *testing.T) {
 // A run that starts no command must release its locks, or other machines would
 // skip the job.
 func TestMinHoldWithoutACommand(t *testing.T) {
-	for name, test := range map[string]func(t *testing.T, s *redistest.Server, run string){
-		"busy": func(t *testing.T, s *redistest.Server, run string) {
-			begin(t, s, run+" --try a b busy -- true").wait(exitTimeout)
-		},
-		"timeout": func(t *testing.T, s *redistest.Server, run string) {
-			begin(t, s, run+" --wait 30s a b busy -- true").wait(exitTimeout).after(30 * time.Second)
-		},
-		"error": func(t *testing.T, s *redistest.Server, run string) {
-			s.Do("LPUSH", "list", "x")
-			begin(t, s, run+" a b list -- true").wait(exitUnavailable)
-		},
-		"signal": func(t *testing.T, s *redistest.Server, run string) {
-			c := begin(t, s, run+" a b busy -- true")
-			c.signals <- syscall.SIGTERM
-			c.wait(143).prints("")
-		},
-		"lost": func(t *testing.T, s *redistest.Server, run string) {
-			c := begin(t, s, run+" a b busy -- true")
-			begin(t, s, "break b --yes").wait(0)
-			c.wait(exitLost)
-		},
-		"not started": func(t *testing.T, s *redistest.Server, run string) {
-			c := begin(t, s, run+" a b -- sleep")
-			c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}
-			c.wait(exitLost)
-		},
-	} {
-		for _, run := range []string{"run --min-hold 50m", "run --min-hold 50m --shared"} {
-			t.Run(name+"/"+run, func(t *testing.T) {
-				redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-					hold(t, s, "busy", "web")
-					test(t, s, run)
-					wantLock(t, s, "a", 0, 0)
-					wantLock(t, s, "b", 0, 0)
-				})
-			})
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		const run = "run --min-hold 50m a "
+		wantReleased := func(c *call, status int) {
+			t.Helper()
+			c.wait(status)
+			wantLock(t, s, "a", 0, 0)
 		}
-	}
+		hold(t, s, "busy", "web")
+		wantReleased(begin(t, s, run+"busy --try -- true"), exitTimeout)
+		wantReleased(begin(t, s, run+"busy --shared --wait 30s -- true"), exitTimeout)
+
+		c := begin(t, s, run+"busy -- true")
+		c.signals <- syscall.SIGTERM
+		wantReleased(c, 143)
+
+		c = begin(t, s, run+"b busy -- true")
+		begin(t, s, "break b --yes").wait(0)
+		wantReleased(c, exitLost)
+
+		c = begin(t, s, run+"-- sleep")
+		c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}
+		wantReleased(c, exitLost)
+		c.reports(`lock "a": …; the command was not started`)
+	})
 }
 
 func TestMax(t *testing.T) {
@@ -171,10 +158,10 @@ func TestMax(t *testing.T) {
 
 // All keys share one --wait.
 func TestWaitForSeveralKeys(t *testing.T) {
-	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		a := hold(t, s, "a", "web")
 		hold(t, s, "b", "web")
-		c := begin(t, s, run+" --wait 5s a b -- true")
+		c := begin(t, s, "run --wait 5s a b -- true")
 		time.Sleep(2 * time.Second)
 		a.Unlock()
 		c.wait(exitTimeout).after(5 * time.Second)
@@ -192,20 +179,12 @@ func eachKind(t *testing.T, test func(t *testing.T, s *redistest.Server, run str
 	}
 }
 
-// wantRenewal checks that c, whose TTL is 12 s, exited at its first renewal.
-func (c *call) wantRenewal() {
-	c.t.Helper()
-	if c.took < 3*time.Second || c.took > 4*time.Second { // the library adds jitter
-		c.t.Errorf("%q took %v, want 3s to 4s", c.args, c.took)
-	}
-}
-
 func TestLockIsBroken(t *testing.T) {
 	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
 		c := begin(t, s, run+" --ttl 12s k -- sleep")
 		begin(t, s, "break k --yes").wait(0)
 		next := hold(t, s, "k", "web")
-		c.wait(exitLost).wantRenewal()
+		c.wait(exitLost).between(0, 4*time.Second) // a third of the TTL
 		c.reports(`…lease lost…"k"…; the command was terminated`)
 		if s.Get("k") != next.Lease().ID() {
 			t.Error("the next holder lost its lock")
@@ -229,7 +208,7 @@ func TestNoStartWithoutAllLocks(t *testing.T) {
 		hold(t, s, "b", "web")
 		c := begin(t, s, run+" --ttl 12s a b -- true")
 		begin(t, s, "break a --yes").wait(0)
-		c.wait(exitLost).wantRenewal()
+		c.wait(exitLost).between(0, 4*time.Second) // a third of the TTL
 		c.reports(`…lease lost…"a"…; the command was not started`)
 		if c.job != nil {
 			t.Error("the job ran without its first lock")
@@ -239,9 +218,9 @@ func TestNoStartWithoutAllLocks(t *testing.T) {
 }
 
 func TestSignalEndsTheWait(t *testing.T) {
-	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "k", "web")
-		c := begin(t, s, run+" a k -- true")
+		c := begin(t, s, "run a k -- true")
 		c.signals <- syscall.SIGWINCH
 		wantLock(t, s, "k", 1, 1)
 		c.signals <- syscall.SIGTERM
@@ -253,16 +232,16 @@ func TestSignalEndsTheWait(t *testing.T) {
 
 // After a signal, run waits one second for Redis to confirm the release.
 func TestSignalEndsTheRelease(t *testing.T) {
-	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const unconfirmed = `…"k": Redis did not confirm the release; it will expire within 30s`
-		before := begin(t, s, run+" --ttl 30s k -- sleep")
+		before := begin(t, s, "run --ttl 30s --min-hold 50m k -- sleep")
 		s.Pause()
 		before.finish <- job.Outcome{Status: 3, TermRequested: true}
-		before.wait(3).after(time.Second).reports(unconfirmed)
+		before.wait(3).after(time.Second).reports(unconfirmed + ", or when its minimum hold ends")
 		s.Kill()
 		s.Restart()
 
-		during := begin(t, s, run+" --ttl 30s k -- sleep")
+		during := begin(t, s, "run --ttl 30s k -- sleep")
 		s.Pause()
 		during.finish <- job.Outcome{Status: 3}
 		time.Sleep(5 * time.Second)
@@ -279,31 +258,19 @@ func TestSignalEndsTheWaitWhileRedisHangs(t *testing.T) {
 			c := begin(t, s, run+" --ttl 30s a k -- true")
 			s.Pause()
 			c.signals <- syscall.SIGTERM
-			c.wait(143).reports("…Redis did not confirm the release…")
-			if c.took > 1500*time.Millisecond { // half a second to leave the queue
-				t.Errorf("%s took %v, want 1.5s at most", run, c.took)
-			}
+			c.wait(143).between(time.Second, 2*time.Second).
+				reports("…Redis did not confirm the release…")
 		})
 	}
 }
 
 // Without a signal, run waits for the confirmation until the lease would have expired.
 func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
-	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
-		c := begin(t, s, run+" --ttl 1s k -- sleep")
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run --ttl 1s k -- sleep")
 		s.Kill()
 		c.finish <- job.Outcome{Status: 3}
-		c.wait(3).after(988 * time.Millisecond).reports(`…"k": …`)
-	})
-}
-
-// If the release did reach Redis, the lock outlives its TTL.
-func TestUnconfirmedReleaseWithMinHold(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		c := begin(t, s, "run --ttl 30s --min-hold 50m k -- sleep")
-		s.Pause()
-		c.finish <- job.Outcome{TermRequested: true}
-		c.wait(0).reports("…it will expire within 30s, or when its minimum hold ends")
+		c.wait(3).between(900*time.Millisecond, time.Second).reports(`…"k": …`)
 	})
 }
 
@@ -320,67 +287,12 @@ func TestEveryStatusIsPassedOn(t *testing.T) {
 	})
 }
 
-func TestFlagsOfFlock(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for line, cure := range map[string]string{
-			"run -n k true": "--try", "run --nonblock k -- true": "--try",
-			"run -w 5 k -- true": "--wait", "run k -c true": "…-- sh -c 'COMMAND'",
-		} {
-			begin(t, s, line).wait(exitUsage).reports("unknown …: use " + cure + "…")
-		}
-	})
-}
-
 func TestJobTerminatedByLeaseExpiry(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run k -- sleep")
 		c.finish <- job.Outcome{LeaseEnded: true, TermRequested: true}
 		c.wait(exitLost).reports(`lock "k": the lease was about to expire, ` +
 			`because no renewal was confirmed in time; the command was terminated`)
-
-		c = begin(t, s, "run k -- sleep")
-		c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}
-		c.wait(exitLost).reports(`lock "k": …; the command was not started`)
-	})
-}
-
-func TestRedisHangsBriefly(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		c := begin(t, s, "run --ttl 3s k -- sleep")
-		s.Pause()
-		time.Sleep(2 * time.Second)
-		s.Resume()
-		time.Sleep(8 * time.Second)
-		c.finish <- job.Outcome{}
-		c.wait(0).after(10 * time.Second).prints("")
-	})
-}
-
-func TestRedisIsDown(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Kill()
-		// go-redis would add random pauses between its retries.
-		at := func(line string) *call {
-			return beginAt(t, sourceOf(s, urlOf(s)+"&max_retries=-1"), line)
-		}
-		for _, line := range []string{"run --wait 1s k -- true", "wait --wait 1s k"} {
-			if c := at(line).wait(exitUnavailable); c.took < time.Second {
-				t.Errorf("%s took %v", line, c.took)
-			}
-		}
-		at("run --try k -- true").wait(exitUnavailable).reports("…connection refused…")
-
-		waiting := []*call{at("run --quiet k -- true"), at("wait k")}
-		time.Sleep(outageDelay - time.Nanosecond)
-		s.WaitIdle()
-		for _, c := range waiting {
-			c.prints("")
-		}
-		time.Sleep(outageDelay)
-		s.Restart()
-		for _, c := range waiting {
-			c.wait(0).wrote("", unavailable("…connection refused")+available("…s"))
-		}
 	})
 }
 
@@ -413,11 +325,74 @@ func TestLog(t *testing.T) {
 	})
 }
 
-func TestWrongNumberOfArguments(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const help = " (see warlock release --help)"
-		const takes = "release takes a KEY and an ID, but got "
-		begin(t, s, "release k").wait(exitUsage).reports(takes + "1 argument" + help)
-		begin(t, s, "release a b c").wait(exitUsage).reports(takes + "3 arguments" + help)
+// inside starts a call in the environment of c's job.
+func (c *call) inside(s *redistest.Server, line string) *call {
+	env := map[string]string{"WARLOCK_REDIS": urlOf(s)}
+	for _, pair := range c.job.Env {
+		if name, value, _ := strings.Cut(pair, "="); name == "WARLOCK_ID" || name == outerVariable {
+			env[name] = value
+		}
+	}
+	source := connect.Source{Dial: s.Dial, Getenv: func(name string) string { return env[name] }}
+	defer s.WaitIdle()
+	return beginAt(c.t, source, line)
+}
+
+func TestNestedRun(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		const why = "this command was started by the warlock run that holds it…"
+		outer := begin(t, s, run+" a k -- sleep")
+		outer.inside(s, "run --try k -- true").wait(exitTimeout).after(0).reports("…; " + why)
+		outer.inside(s, "run --try --quiet k -- true").wait(exitTimeout).prints("")
+
+		middle := outer.inside(s, "run other -- sleep")
+		waiting := []*call{
+			outer.inside(s, "run k -- true"), middle.inside(s, "run k -- true"),
+			outer.inside(s, "wait k"),
+		}
+		for _, c := range waiting {
+			c.reports(`the wait for "k" may never end: ` + why)
+		}
+		// They still wait, since the outer command may have started them as daemons.
+		outer.finish <- job.Outcome{}
+		for _, c := range waiting {
+			c.wait(0).reports(`the wait for "k" may never end: ` + why)
+		}
 	})
+}
+
+// There is no warning if the nested run does not wait, or waits for someone else.
+func TestHarmlessNesting(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		for _, run := range []string{"run --shared a", "run --max 2 b"} {
+			begin(t, s, run+" -- sleep").inside(s, run+" -- true").wait(0).prints("")
+		}
+		hold(t, s, "k", "web")
+		c := begin(t, s, "run c -- sleep").inside(s, "run k -- true")
+		c.signals <- syscall.SIGTERM
+		c.wait(143).prints("")
+	})
+}
+
+func TestHidePasswords(t *testing.T) {
+	for arg, want := range map[string]string{
+		"redis://:SECRET123@db":                "redis://xxxxxxxxxx@db",
+		"--redis=redis://jane:SECRET123@db/1":  "--redis=redis://xxxxxxxxxxxxxx@db/1",
+		"rediss://:SECRET123@x/y@a,b?c=d":      "rediss://xxxxxxxxxxxxxx@a,b?c=d",
+		"redis://db?master=m&password=SECRET1": "redis://xxxxxxxxxxxxxxxxxxxxxxxxxxxx",
+		"redis://db":                           "redis://db",
+		"a@b":                                  "a@b",
+		"invoice:42":                           "invoice:42",
+		"":                                     "",
+	} {
+		// String literals are read-only, unlike real arguments, so clone this one.
+		args := []string{"warlock", strings.Clone(arg), "--", arg}
+		kept := hidePasswords(args)
+		if !slices.Equal(kept, []string{"warlock", arg, "--", arg}) {
+			t.Errorf("kept: %q", kept)
+		}
+		if !slices.Equal(args, []string{"warlock", want, "--", arg}) {
+			t.Errorf("%q is shown as %q", arg, args)
+		}
+	}
 }

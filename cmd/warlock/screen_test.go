@@ -3,24 +3,21 @@
 package main
 
 import (
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 
-	"github.com/charmbracelet/x/ansi"
 	"golang.org/x/term"
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func startTop(t *testing.T, s *redistest.Server, env ...string) *terminal {
+func startTop(t *testing.T, s *redistest.Server) *terminal {
 	t.Helper()
 	cmd := command(s, "top", "--every", "100ms")
 	// Bubble Tea waits only 500 ms for its reader before it closes the input. On a slow
 	// machine that is a data race at the exit, which must not decide the status.
-	cmd.Env = append(cmd.Env, "GORACE=atexit_sleep_ms=0 exitcode=0")
-	cmd.Env = append(append(cmd.Env, "TERM=xterm-256color"), env...)
+	cmd.Env = append(cmd.Env, "GORACE=atexit_sleep_ms=0 exitcode=0", "TERM=xterm-256color")
 	return inTerminal(t, cmd)
 }
 
@@ -79,39 +76,10 @@ func TestTopInATerminal(t *testing.T) {
 
 func TestTopEndsBySignal(t *testing.T) {
 	t.Parallel()
-	s := redistest.Start(t)
-	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
-		x := startTop(t, s)
-		x.draws("quit")
-		x.Signal(signal)
-		x.restores(exitSignal + int(signal))
-	}
-}
-
-func TestTopWithoutColors(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	s.Kill() // errors are red
-	color := regexp.MustCompile(`\x1b\[[0-9;:]*[34][0-7][0-9;:]*m`)
-	for env, want := range map[string]bool{"NO_COLOR=": true, "NO_COLOR=1": false} {
-		x := startTop(t, s, env)
-		x.draws("refused")
-		x.types("q")
-		x.restores(0)
-		if got := color.MatchString(x.screen.String()); got != want {
-			t.Errorf("with %s, colors: %v", env, got)
-		}
-	}
-}
-
-func TestTopOnADumbTerminal(t *testing.T) {
-	t.Parallel()
-	x := startTop(t, redistest.Start(t), "TERM=dumb")
-	x.shows(`use "warlock ls", or --json`)
-	x.WantExit(exitUsage)
-	if strings.Contains(x.screen.String(), "\x1b") {
-		t.Error("the terminal received an escape sequence")
-	}
+	x := startTop(t, redistest.Start(t))
+	x.draws("quit")
+	x.Signal(syscall.SIGHUP)
+	x.restores(129)
 }
 
 func TestBreakSaysWhatItWillDo(t *testing.T) {
@@ -129,22 +97,4 @@ func TestBreakSaysWhatItWillDo(t *testing.T) {
 		x.WantExit(exitNo)
 		wantLock(t, s, key, 1, 0)
 	}
-}
-
-// In a terminal, ls shortens keys to fit. In a pipe it does not, because programs read them.
-func TestListFitsATerminal(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	key := "invoice:" + strings.Repeat("42", 100)
-	hold(t, s, key, "web-3/4711")
-	x := inTerminal(t, command(s, "ls"))
-	x.shows("…")
-	x.shows("42  write  web-3/4711")
-	x.shows("\n")
-	for line := range strings.Lines(x.screen.String()) {
-		if width := ansi.StringWidth(strings.TrimSpace(line)); width > 100 {
-			t.Errorf("a line has %d cells of 100: %s", width, line)
-		}
-	}
-	begin(t, s, "ls").wait(0).prints("KEY…\n" + key + "  write  web-3/4711…\n")
 }

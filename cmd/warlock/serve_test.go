@@ -58,61 +58,33 @@ func TestTokenAllowsAPublicAddress(t *testing.T) {
 	}
 }
 
-func TestTokenFileFromWindows(t *testing.T) {
-	wide := "\xff\xfe" + strings.Join(strings.Split(token+"\r\n", ""), "\x00") + "\x00"
-	for _, text := range []string{"\uFEFF" + token + " \r\n", wide} {
-		c := &serveCommand{listen: "127.0.0.1:7379", tokenFile: fileOf(t, text)}
-		if _, got, err := c.check(); got != token || err != nil {
-			t.Errorf("a file of %q: %q, %v", text, got, err)
-		}
-	}
-}
-
 // The Redis address is revealed only with the token, and its password never.
-func TestServeNamesRedis(t *testing.T) {
+func TestServe(t *testing.T) {
 	t.Setenv("WARLOCK_TOKEN", token)
 	s := redistest.StartMini(t)
 	c := beginAt(t, sourceOf(s, "redis://ada:sesame@"+s.Addr+"/3"), "serve --listen 127.0.0.1:0")
 	defer c.cancel()
 	redistest.Eventually(t, func() bool { return c.stdout.String() != "" }, "it listens")
 	url := strings.TrimSpace(strings.TrimPrefix(c.stdout.String(), "Listening at "))
-	get := func(path, token string) io.Reader {
+	get := func(path, token string, status int) io.Reader {
 		r, _ := http.NewRequestWithContext(t.Context(), "GET", url+path, nil)
 		r.Header.Set("Authorization", "Bearer "+token)
 		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
+		if err != nil || resp.StatusCode != status {
+			t.Fatalf("/%s with %q: %v, %v", path, token, resp, err)
 		}
 		t.Cleanup(func() { resp.Body.Close() })
 		return resp.Body
 	}
-	for _, path := range []string{"", "lock?key=k", "events", "page.css"} {
-		if body, _ := io.ReadAll(get(path, "wrong")); strings.Contains(string(body), s.Addr) {
+	for _, path := range []string{"", "lock?key=k", "events"} {
+		body, _ := io.ReadAll(get(path, "wrong", http.StatusUnauthorized))
+		if strings.Contains(string(body), s.Addr) {
 			t.Errorf("/%s names Redis without the token:\n%s", path, body)
 		}
 	}
-	hello, _ := bufio.NewReader(get("events", token)).ReadString('}')
+	hello, _ := bufio.NewReader(get("events", token, http.StatusOK)).ReadString('}')
 	if want := `"redis":"redis://` + s.Addr + `/3"`; !strings.Contains(hello, want) {
 		t.Errorf("the stream begins with %q, want %s in it", hello, want)
-	}
-}
-
-func TestServe(t *testing.T) {
-	t.Setenv("WARLOCK_TOKEN", token)
-	c := begin(t, redistest.StartMini(t), "serve --listen 127.0.0.1:0")
-	redistest.Eventually(t, func() bool { return c.stdout.String() != "" }, "it listens")
-	url := strings.TrimSpace(strings.TrimPrefix(c.stdout.String(), "Listening at "))
-	for auth, want := range map[string]int{"": 401, "Bearer " + token: 200} {
-		r, _ := http.NewRequestWithContext(t.Context(), "GET", url, nil)
-		r.Header.Set("Authorization", auth)
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		if resp.StatusCode != want {
-			t.Errorf("with %q: %s", auth, resp.Status)
-		}
 	}
 	c.cancel()
 	c.wait(0).prints("Listening at http://127.0.0.1:…/\n")

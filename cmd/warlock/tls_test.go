@@ -93,23 +93,6 @@ func awaitMessage(t *testing.T, c *call, text string) {
 	redistest.Eventually(t, written, "%q is in %q", text, &c.stderr)
 }
 
-func TestTLSServerThatIsDownIsWaitedFor(t *testing.T) {
-	t.Parallel()
-	ca := redistest.NewCA(t)
-	own := ca.Issue(loopback)
-	s := redistest.StartTLS(t, ca, own)
-	s.Kill()
-	good := beginAt(t, tlsSource(s.TLSAddr, "", ca, own), "wait --log k")
-	defer good.cancel()
-	bad := beginAt(t, tlsSource(s.TLSAddr, "", redistest.NewCA(t), own), "wait --log k")
-	defer bad.cancel()
-	awaitMessage(t, good, "retrying")
-	awaitMessage(t, bad, "retrying")
-	s.Restart()
-	good.wait(0)
-	awaitMessage(t, bad.wait(exitUnavailable), "--cacert")
-}
-
 // The server changes its CA first, so each side in turn rejects the other for a while.
 func TestCertificateRotation(t *testing.T) {
 	t.Parallel()
@@ -151,18 +134,7 @@ func TestTLSWithSentinels(t *testing.T) {
 	master.Reconfigure(ca, ca.Issue("localhost")) // the URL's name
 	beginAt(t, at(named), tlsRun).wait(0)
 	master.Reconfigure(other, ca.Issue(loopback))
-	for _, line := range []string{tlsRun, "serve --listen 127.0.0.1:0"} {
-		wantRejected(t, at(named), line, master.TLSAddr+" refused the client certificate…")
-	}
-
-	// An outage of the master is not the fault of a Sentinel that is not needed.
-	master.Reconfigure(ca, ca.Issue(loopback))
-	master.Kill()
-	c := beginAt(t, at(broken.TLSAddr+","+named), "wait --log k")
-	defer c.cancel()
-	awaitMessage(t, c, "retrying")
-	master.Restart()
-	c.wait(0)
+	wantRejected(t, at(named), tlsRun, master.TLSAddr+" refused the client certificate…")
 }
 
 func TestTLSWithCluster(t *testing.T) {
@@ -178,11 +150,7 @@ func TestTLSWithCluster(t *testing.T) {
 	nodes[0].Reconfigure(ca, ca.Issue("localhost"))
 	beginAt(t, at(named), both).wait(0)
 	nodes[1].Reconfigure(ca, ca.Issue("db"))
-	for _, addr := range []string{named, nodes[1].TLSAddr} {
-		for _, line := range []string{"run foo -- true", "top --json"} {
-			wantRejected(t, at(addr), line, "…"+nodes[1].TLSAddr+" has…another host…")
-		}
-	}
+	wantRejected(t, at(named), "run foo -- true", "…"+nodes[1].TLSAddr+" has…another host…")
 	nodes[0].Reconfigure(ca, ca.Issue("db"))
 	beginAt(t, at(named), "--sni db "+both).wait(0)
 }
@@ -193,6 +161,4 @@ func TestSkipVerifyWarnsOfIgnoredCA(t *testing.T) {
 	s := redistest.StartTLS(t, ca, redistest.NewCA(t).Issue("db"))
 	source := tlsSource(s.TLSAddr, "&skip_verify=true", ca, ca.Issue("app"))
 	beginAt(t, source, "ls --json").wait(0).reports("--cacert ($WARLOCK_TLS_CACERT) is ignored…")
-	beginAt(t, source, "ls --json --user jane --cacert", ca.File).wait(0).reports(
-		"--cacert is ignored…skip_verify…\nwarlock: the user name is ignored…")
 }

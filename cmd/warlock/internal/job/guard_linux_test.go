@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,9 +16,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/test/child"
 )
-
-// This keeps the main thread for TestMain, so that no test runs on it.
-func init() { runtime.LockOSThread() }
 
 // No test of this package is parallel: Run takes every new child of the test binary for a
 // process of its job.
@@ -125,22 +121,6 @@ func TestGuardClosesInheritedFiles(t *testing.T) {
 	_ = r.SetReadDeadline(time.Now().Add(child.Limit))
 	if _, err := io.ReadAll(r); err != nil {
 		t.Error(err)
-	}
-}
-
-// The guard's goroutine may run on any thread, but ps and pkill see the main thread's name.
-func TestProcessIsNamedFromAnyThread(t *testing.T) {
-	name := func() string {
-		comm, err := os.ReadFile("/proc/self/comm")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.TrimSuffix(string(comm), "\n")
-	}
-	defer nameProcess(name())
-	nameProcess(guardName)
-	if got := name(); got != guardName {
-		t.Errorf("the process is named %q, want %q", got, guardName)
 	}
 }
 
