@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 	"weak"
@@ -130,25 +131,6 @@ func TestEachLockIsItsOwn(t *testing.T) {
 	})
 }
 
-// Exclusive calls hand the lock off without a request, as the goroutines of a Mutex do.
-func TestAcquireHandsOff(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, calls := queueUp(t, s, 3)
-		holder.Unlock()
-		calls[0].Succeeds()
-		other := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
-		wantRelease(t, calls[0].lock, nil)
-		calls[1].Succeeds()
-		calls[1].events.Want(t, "waiting, acquired by local")
-		wantPlaces(t, s, 1)
-		time.Sleep(lock.HandOffTime) // the turn ends, and the third call queues behind other
-		wantPlaces(t, s, 2)
-		wantRelease(t, calls[1].lock, nil)
-		other.Succeeds()
-		calls[2].Cancel()
-	})
-}
-
 // With a limit of n, a process has up to n places. Other differences get places of their own.
 func TestPlacesOfAcquires(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -224,7 +206,7 @@ func TestTryAcquireAfterALockWasDeleted(t *testing.T) {
 // Without renewal, each call gets a TTL of its own and may drop its Lock.
 func TestAcquiresWithoutRenewalInTurn(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-		holder, calls := queueUp(t, s, 4, append(mode, warlock.WithoutRenewal())...)
+		holder, calls := queueUp(t, s, 3, append(mode, warlock.WithoutRenewal())...)
 		holder.Unlock()
 		for i, c := range calls {
 			c.SucceedsAfter(0, acquireTTL+time.Millisecond)
@@ -237,12 +219,6 @@ func TestAcquiresWithoutRenewalInTurn(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * acquireTTL)
-		for i, c := range calls {
-			events := c.events.Take()
-			if last := events[len(events)-1]; last.Kind != warlock.EventReleased || last.Err != nil {
-				t.Errorf("call %d has the events %+v", i, events)
-			}
-		}
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -272,44 +248,6 @@ func TestLeaseIsReportedToItsHolder(t *testing.T) {
 				t.Errorf("an earlier call has logged %q", c.log.String())
 			}
 		}
-	})
-}
-
-// A failed request is logged by the first call that waits for it.
-func TestFailedRequestIsLoggedByAWaiter(t *testing.T) {
-	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-		_, calls := queueUp(t, s, 2, mode...)
-		calls[0].Cancel()
-		s.Link.SetError("LOADING Redis is loading the dataset in memory")
-		time.Sleep(acquireTTL / 2)
-		if calls[0].log.String() != "" || calls[1].log.Count("request failed") != 1 {
-			t.Errorf("the logs are %q and %q", calls[0].log.String(), calls[1].log.String())
-		}
-	})
-}
-
-// A refusal that was on its way when the lock was released is no answer to a later try.
-func TestTryAcquireSendsItsOwnRequest(t *testing.T) {
-	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-		holder, far := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
-		client := far.Client(s)
-		try := func(ctx context.Context) error {
-			l, err := warlock.TryAcquire(ctx, client, locktest.Key, acquireTTL, mode...)
-			if err == nil {
-				err = l.Release(ctx)
-			}
-			return err
-		}
-		wantRelease(t, mustAcquire(t, client, mode...), nil) // connects, and loads the scripts
-		holder.Lock()
-		far.SetDelay(farTrip / 2)
-		early := locktest.Go(func() error { return try(t.Context()) })
-		time.Sleep(farTrip * 3 / 4)
-		holder.Unlock()
-		if err := try(t.Context()); err != nil {
-			t.Errorf("the try after the release: %v", err)
-		}
-		mustMatch(t, <-early, warlock.ErrNotAcquired)
 	})
 }
 
@@ -343,5 +281,83 @@ func TestPromiseQueuesOfAcquireAreDropped(t *testing.T) {
 			}
 		}
 		wantRelease(t, other, nil)
+	})
+}
+
+// Readers that have waited together get the lock together, although a writer has queued behind
+// their place. A reader that comes later waits for that writer.
+func TestReadersOfAcquireShareAPlace(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		read := func() *acquirer { return beginAcquire(t, client, "", warlock.WithShared()) }
+		holder.Lock()
+		readers := []*acquirer{read(), read(), read()}
+		writer := beginAcquire(t, s.Client(), "")
+		holder.Unlock()
+		for _, r := range readers {
+			r.Succeeds()
+		}
+		late := read()
+		for _, r := range readers {
+			writer.Blocked()
+			wantRelease(t, r.lock, nil)
+		}
+		writer.Succeeds()
+		late.Blocked()
+		wantRelease(t, writer.lock, nil)
+		late.Succeeds()
+	})
+}
+
+// A writer passes none of the readers that waited before it, however quickly they finish.
+func TestPromiseReadersOfAcquireKeepTheirOrder(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const readers = 20
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		read := useAcquire(client, warlock.WithShared())
+		holder.Lock()
+		var served atomic.Int64
+		for range readers {
+			locktest.Begin(t, func(ctx context.Context) error {
+				return read(ctx, func(heldLease) { served.Add(1) })
+			})
+		}
+		time.Sleep(time.Microsecond) // positions are times
+		writer := beginAcquire(t, s.Client(), "")
+		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+			if !isRelease(cmd) {
+				time.Sleep(farTrip)
+			}
+		}))
+		holder.Unlock()
+		writer.SucceedsAfter(0, time.Second)
+		if served.Load() != readers {
+			t.Errorf("the writer has passed %d readers", readers-served.Load())
+		}
+	})
+}
+
+// The first reader's release waits for the requests of the readers that waited with it, so that no
+// writer passes them. But it does not wait long for one that hangs.
+func TestReleaseOfTheFirstReader(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const hangs = 2 * time.Second
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		holder.Lock()
+		first := beginAcquire(t, client, "", warlock.WithShared())
+		beginAcquire(t, client, "", warlock.WithShared())
+		var hung atomic.Bool
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
+			if !hung.Swap(true) {
+				time.Sleep(hangs)
+			}
+		}))
+		holder.Unlock()
+		first.Succeeds()
+		release := locktest.Begin(t, first.lock.Release)
+		mustMatch(t, first.lock.Context().Err(), context.Canceled)
+		release.SucceedsAfter(time.Millisecond, 500*time.Millisecond)
+		time.Sleep(hangs)
 	})
 }

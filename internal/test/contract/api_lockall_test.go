@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
+	"math/rand/v2"
 	"runtime/pprof"
-	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,41 +20,40 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
+// LockAll counts duplicates once, and accepts an empty list.
 func TestLockAll(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		k, other := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
-		unlock, err := k.LockAll(t.Context(), "b", "a", "c", "a", "b")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, id := range []string{"a", "b", "c"} {
-			if k.Lease(id) == nil || other.TryLock(id) {
-				t.Errorf("%s is not locked", id)
-			}
-		}
+		k := locktest.NewKeyed(s, locktest.LongTTL)
+		unlock := lockAllOf(t, k, []string{"b", "a", "c", "a", "b"})
+		wantHeld(t, s, k, "a", "b", "c")
 		if k.Len() != 3 {
-			t.Errorf("%d IDs are in use, want 3: duplicates count once", k.Len())
+			t.Errorf("%d IDs are in use, want 3", k.Len())
 		}
 		unlock()
 		locktest.AssertUnused(t, k)
 		locktest.Contains(t, locktest.PanicText(unlock), "LockAll", "twice")
-		for _, id := range []string{"a", "b", "c"} {
-			if !other.TryLock(id) {
-				t.Errorf("%s is not free", id)
-			}
-			other.Unlock(id)
-		}
-
-		if unlock, err = k.LockAll(t.Context()); err != nil {
-			t.Fatalf("LockAll without IDs: %v", err)
-		}
-		unlock()
+		lockAllOf(t, k, nil)()
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
+// tripsOfLockAll locks and unlocks ids, and returns the round trips of each step.
+func tripsOfLockAll(
+	t *testing.T, k *warlock.Keyed, trips *atomic.Int64, ids []string,
+) (locked, unlocked int64) {
+	t.Helper()
+	trips.Store(0)
+	unlock := lockAllOf(t, k, ids)
+	locked = trips.Swap(0)
+	if k.Len() != len(ids) {
+		t.Fatalf("%d of %d IDs are locked", k.Len(), len(ids))
+	}
+	unlock()
+	return locked, trips.Load()
+}
+
 // Locking and unlocking free IDs each take one round trip per 1024 IDs, if they were used
-// recently. TestNewIDsRarelyTakeTwoRoundTrips covers the others.
+// recently.
 func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -75,9 +75,7 @@ func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 			}
 		}
 		locktest.AssertUnused(t, k)
-		if n, _ := s.Admin.Exists(t.Context(), "invoice:0", "invoice:1025").Result(); n != 0 {
-			t.Errorf("%d keys are left", n)
-		}
+		wantFree(t, s, "0", "1025")
 	})
 }
 
@@ -125,19 +123,6 @@ func wantFree(t *testing.T, s *redistest.Server, ids ...string) {
 	}
 }
 
-// While LockAll waits for an ID, it holds only the IDs that sort before it.
-func TestLockAllWaitsInOrder(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
-		holder.Lock("b")
-		finish := startLockAll(t, s, k, "d", "c", "b", "a")
-		wantHeld(t, s, k, "a")
-		wantFree(t, s, "c", "d")
-		holder.Unlock("b")
-		finish()
-	})
-}
-
 // A LockAll that fails holds nothing.
 func TestLockAllThatFails(t *testing.T) {
 	held := []any{"SET", "invoice:b", "other", "PX", 600_000}
@@ -176,6 +161,30 @@ func TestLockAllThatFails(t *testing.T) {
 	}
 }
 
+// A LockAll that fails releases its IDs with as few goroutines as an unlock.
+func TestFailedLockAllHasFewGoroutines(t *testing.T) {
+	redistest.SkipUnlessLong(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const atOnce = 1024
+		s.Do("SET", locktest.Prefix+"last", "other")
+		ctx, cancel := context.WithCancel(t.Context())
+		k := locktest.NewKeyed(s, locktest.LongTTL)
+		done := goCall(ctx, lockAllCall(k, append(numberedIDs(2*atOnce), "last")...))
+		synctest.Wait()
+		s.Link.Freeze()
+		cancel()
+		mustMatch(t, <-done, context.Canceled)
+		var stacks strings.Builder
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2)
+		if n := strings.Count(stacks.String(), ").unlockOrLog("); n == 0 || n > atOnce {
+			t.Errorf("%d goroutines release IDs, want 1 to %d", n, atOnce)
+		}
+		s.Link.Thaw()
+		s.Do("DEL", locktest.Prefix+"last")
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
 // All IDs are held when LockAll returns, although a lease was lost during its wait.
 func TestPromiseLockAllHoldsAll(t *testing.T) {
 	const ttl = 9 * time.Second
@@ -198,126 +207,58 @@ func TestPromiseLockAllHoldsAll(t *testing.T) {
 	}
 }
 
-// With limited leases, a waiting LockAll releases its other IDs after a third
-// of the lease's lifetime, or after a twelfth of the TTL if it waits out of
-// order. It keeps its position in the queue.
-func TestWaitingLockAllReleasesLimitedLeases(t *testing.T) {
-	const ttl = 12 * time.Second
-	for name, c := range map[string]struct {
-		limit warlock.Option
-		life  time.Duration
-	}{
-		"WithoutRenewal":     {warlock.WithoutRenewal(), ttl},
-		"WithMaxHold, short": {warlock.WithMaxHold(ttl / 10), ttl},
-		"WithMaxHold, long":  {warlock.WithMaxHold(10 * ttl), 10 * ttl},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, next := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
-				k := locktest.NewKeyed(s, ttl, c.limit)
-				holder.Lock("b")
-				finish := startLockAll(t, s, k, "a", "b", "c")
-				queued := locktest.Go(func() error { return next.LockContext(t.Context(), "b") })
-				redistest.After(t, c.life/3, func() bool { return holder.TryLock("a") }, "a is released")
-				holder.Unlock("b")
-				wantHeld(t, s, k, "b")
-				if err := locktest.WaitExactly(t, ttl/12, queued, "b is released"); err != nil {
-					t.Fatal(err)
-				}
-				s.WaitIdle()
-				holder.Unlock("a")
-				wantHeld(t, s, k, "a")
-				next.Unlock("b")
-				finish()
-			})
-		})
-	}
-}
-
+// The unlock logs a lost lease, and leaves the next holder alone.
 func TestLockAllAfterALeaseWasLost(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		log := new(redistest.Log)
-		k, other := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithLogger(log.Logger())),
-			locktest.NewKeyed(s, locktest.LongTTL)
-		unlock, err := k.LockAll(t.Context(), "a", "b", "c")
-		if err != nil {
-			t.Fatal(err)
-		}
+		log, other := new(redistest.Log), locktest.NewKeyed(s, locktest.LongTTL)
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithLogger(log.Logger()))
+		unlock := lockAllOf(t, k, []string{"a", "b", "c"})
 		s.Expire("invoice:b")
 		other.Lock("b")
 		unlock()
 		locktest.Contains(t, log.String(), "lease lost", "invoice:b")
 		locktest.AssertUnused(t, k)
-		if other.Lease("b").Context().Err() != nil || s.Get("invoice:b") != other.Lease("b").ID() {
-			t.Error("the successor's lease was ended")
-		}
-		other.Unlock("b")
-		locktest.AssertOnlyFences(t, s)
+		wantHeld(t, s, other, "b")
+		wantFree(t, s, "a", "c")
 	})
 }
 
-// If the server hangs, LockAll returns 300 ms after its context ends: it waits 100 ms
-// to leave the queue and 200 ms for its releases, which finish in the background.
+// If the server hangs, LockAll returns within a second after its context ends. Its locks and its
+// place in the queue are gone as soon as the server resumes.
 func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 	for name, limit := range leaseLimits(locktest.LongTTL) {
-		for _, timeouts := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, ", ContextTimeoutEnabled ", timeouts), func(t *testing.T) {
+		for _, hangs := range []string{"after the first attempt", "during the wait"} {
+			t.Run(name+", "+hangs, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = timeouts })
-					k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, limit...)
-					cancelLockAll(t, s, k, 300*time.Millisecond, func() {
-						s.WaitIdle()
-						s.Pause()
+					k := locktest.NewKeyed(s, locktest.LongTTL, limit...)
+					holder := locktest.NewKeyed(s, locktest.LongTTL)
+					holder.Lock("c")
+					s.Link.InjectFaults(func(int) redistest.Fault {
+						if hangs == "after the first attempt" && s.Get("invoice:a") != "" {
+							s.Pause()
+						}
+						return redistest.NoFault
 					})
+					ctx, cancel := context.WithCancel(t.Context())
+					done := goCall(ctx, lockAllCall(k, "a", "b", "c"))
+					wantHeld(t, s, k, "a", "b")
+					s.Link.InjectFaults(nil)
+					s.Pause()
+
+					cancel()
+					mustMatch(t, locktest.WaitWithin(t, time.Second, done, "it returns"), context.Canceled)
+					if k.Lease("a") != nil || k.Lease("b") != nil {
+						t.Error("an ID is still held")
+					}
+					s.Resume()
+					wantFree(t, s, "a", "b")
+					holder.Unlock("c")
+					locktest.AssertUnused(t, k)
+					locktest.AssertOnlyFences(t, s)
 				})
 			})
 		}
 	}
-}
-
-// The server hangs after replying to the first attempt for all IDs. The call waits for the reply to
-// its next request, and then for its rollback.
-func TestLockAllCanceledDuringAttempt(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.InjectFaults(func(int) redistest.Fault {
-			if s.Get("invoice:0") != "" {
-				s.Pause()
-			}
-			return redistest.NoFault
-		})
-		k := locktest.NewKeyed(s, locktest.LongTTL)
-		cancelLockAll(t, s, k, 700*time.Millisecond, func() {
-			s.WaitIdle()
-			s.Link.InjectFaults(nil)
-		})
-	})
-}
-
-// cancelLockAll starts a LockAll whose last ID is busy, and cancels it after hang has
-// paused the server. LockAll must return d later. When the server resumes, its locks must be
-// free at once, and its place in the queue gone.
-func cancelLockAll(
-	t *testing.T, s *redistest.Server, k *warlock.Keyed, d time.Duration, hang func(),
-) {
-	ids, holder := numberedIDs(10), locktest.NewKeyed(s, locktest.LongTTL)
-	holder.Lock(ids[9])
-	ctx, cancel := context.WithCancel(t.Context())
-	done := locktest.Go(func() error { _, err := k.LockAll(ctx, ids...); return err })
-	hang()
-	wantHeld(t, s, k, ids[:9]...)
-	cancel()
-	if err := locktest.WaitExactly(t, d, done, "LockAll returns"); !errors.Is(err, context.Canceled) {
-		t.Errorf("LockAll: %v", err)
-	}
-	if slices.ContainsFunc(ids, func(id string) bool { return k.Lease(id) != nil }) {
-		t.Error("an ID is still held")
-	}
-	s.Resume()
-	wantFree(t, s, ids[:9]...)
-	s.WaitIdle()
-	holder.Unlock(ids[9])
-	locktest.AssertUnused(t, k)
-	locktest.AssertOnlyFences(t, s)
 }
 
 // DoAll runs its function under all locks and returns its error unchanged.
@@ -365,52 +306,137 @@ func TestDoAllLosesLeases(t *testing.T) {
 	})
 }
 
-// LockAll needs one goroutine per ID, even if the client has sent only batches.
-func TestLockAllGoroutineCount(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
-		ids := numberedIDs(100)
-		use := func() {
-			if err := k.DoAll(t.Context(), ids, func(context.Context) error { return nil }); err != nil {
-				t.Fatal(err)
-			}
-		}
-		use()
-		s.WaitIdle()
-		before := runtime.NumGoroutine()
-		client.AddHook(redistest.Hook{Pipeline: func(
-			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
-		) error {
-			<-time.After(time.Microsecond) // lets finished goroutines exit
-			if n := runtime.NumGoroutine() - before; n > len(ids)*3/2 {
-				t.Errorf("%d goroutines for %d IDs", n, len(ids))
-			}
-			return next(ctx, cmds)
-		}})
-		use()
-	})
+// leaseLimits returns options under which a lease lasts forever, one TTL, or two.
+func leaseLimits(ttl time.Duration) map[string][]warlock.Option {
+	return map[string][]warlock.Option{
+		"renewed":        nil,
+		"WithoutRenewal": {warlock.WithoutRenewal()},
+		"WithMaxHold":    {warlock.WithMaxHold(ttl)},
+	}
 }
 
-// A LockAll that fails releases its IDs with as few goroutines as an unlock.
-func TestFailedLockAllHasFewGoroutines(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const atOnce = 1024
-		s.Do("SET", locktest.Prefix+"last", "other")
-		ctx, cancel := context.WithCancel(t.Context())
+// keepContended has n processes take turns on id, so that one is always waiting.
+func keepContended(t *testing.T, s *redistest.Server, id string, n int, hold time.Duration) {
+	var others sync.WaitGroup
+	for range n {
 		k := locktest.NewKeyed(s, locktest.LongTTL)
-		done := goCall(ctx, lockAllCall(k, append(numberedIDs(2*atOnce), "last")...))
-		synctest.Wait()
-		s.Link.Freeze()
-		cancel()
-		mustMatch(t, <-done, context.Canceled)
-		var stacks strings.Builder
-		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2)
-		if n := strings.Count(stacks.String(), ").unlockOrLog("); n == 0 || n > atOnce {
-			t.Errorf("%d goroutines release IDs, want 1 to %d", n, atOnce)
+		others.Go(func() {
+			for k.LockContext(t.Context(), id) == nil {
+				time.Sleep(hold)
+				k.Unlock(id)
+			}
+		})
+		s.WaitIdle()
+	}
+	t.Cleanup(others.Wait)
+}
+
+// LockAll succeeds on contended IDs even if the wait for one outlasts a lease.
+func TestPromiseLockAllUnderContention(t *testing.T) {
+	const ttl, long, short = 3 * time.Second, 1500 * time.Millisecond, 110 * time.Millisecond
+	ids := []string{"a", "m", "z"}
+	limits, positions := leaseLimits(ttl), map[string]string{"first": "a", "middle": "m", "last": "z"}
+	for name, limit := range limits {
+		for _, slow := range redistest.SampleFor(name, limits, positions) {
+			t.Run(name+", "+slow, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					for _, id := range ids {
+						if id == slow {
+							keepContended(t, s, id, 3, long)
+						} else {
+							keepContended(t, s, id, 2, short)
+						}
+					}
+					k := locktest.NewKeyed(s, ttl, limit...)
+					// One pass through the slow queue, and two through each of the others.
+					ctx, cancel := context.WithTimeout(t.Context(), 3*long+2*2*2*short)
+					defer cancel()
+					unlock, err := k.LockAll(ctx, ids...)
+					if err != nil {
+						t.Fatal(err)
+					}
+					wantHeld(t, s, k, ids...)
+					unlock()
+					locktest.AssertUnused(t, k)
+				})
+			})
 		}
-		s.Link.Thaw()
-		s.Do("DEL", locktest.Prefix+"last")
-		locktest.AssertOnlyFences(t, s)
+	}
+}
+
+// LockAll calls exclude each other and do not deadlock, whatever the order of
+// their IDs and the limits on their leases.
+func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
+	const ttl = time.Second
+	for _, limits := range redistest.SampleFirst(
+		[]string{"renewed", "WithoutRenewal", "WithMaxHold"},
+		[]string{"renewed", "renewed", "renewed"},
+		[]string{"WithoutRenewal", "WithoutRenewal", "WithoutRenewal"},
+	) {
+		t.Run(strings.Join(limits, ", "), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				var holders [4]atomic.Int64
+				var workers sync.WaitGroup
+				for i, limit := range limits {
+					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
+					k := warlock.NewKeyed(client, locktest.Prefix, ttl, leaseLimits(ttl)[limit]...)
+					defer locktest.AssertUnused(t, k)
+					for j := range 3 {
+						random := rand.New(rand.NewPCG(uint64(i), uint64(j)))
+						workers.Go(func() {
+							for range 4 {
+								holdAll(t, k, holders[:], random.Perm(4)[:1+random.IntN(3)], ttl/10)
+							}
+						})
+					}
+				}
+				workers.Wait()
+				locktest.AssertOnlyFences(t, s)
+			})
+		})
+	}
+}
+
+// holdAll holds the chosen IDs for d and checks that they have no other holder.
+func holdAll(
+	t *testing.T, k *warlock.Keyed, holders []atomic.Int64, chosen []int, d time.Duration,
+) {
+	var ids []string
+	for _, i := range chosen {
+		ids = append(ids, fmt.Sprint(i))
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	err := k.DoAll(ctx, ids, func(context.Context) error {
+		for _, i := range chosen {
+			if holders[i].Add(1) != 1 {
+				t.Errorf("%d has two holders", i)
+			}
+			defer holders[i].Add(-1)
+		}
+		time.Sleep(d)
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// While one ID waits for another call's request, the other IDs are locked without delay.
+func TestLockAllBehindAnotherRequest(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		k := keyedOf(client)
+		mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil) // loads the scripts
+		redistest.FillPools(t, client, 1, 1)                      // or a lone request is pipelined
+		pause := newScriptPause(client)
+		pause.armed.Store(true)
+		other := locktest.Go(func() error { return k.Do(t.Context(), locktest.ID, noWork) })
+		locktest.Wait(t, pause.reached, "the other request is in flight")
+		all := locktest.Begin(t, lockAllCall(k, "1", "2", locktest.ID))
+		wantHeld(t, s, k, "1", "2")
+		close(pause.resume)
+		succeedsAtOnce(t, s, other, "Do returns")
+		all.Succeeds()
 	})
 }

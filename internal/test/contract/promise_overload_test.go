@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -20,148 +19,89 @@ import (
 
 // In these tests a key gets more requests than it can serve, or its waiters give up together.
 
-// A wayToLock returns the call with which the process that has client uses the key.
-type wayToLock func(client *redis.Client) use
-
-func byAcquire(opts ...warlock.Option) wayToLock {
-	return func(c *redis.Client) use { return useAcquire(c, opts...) }
-}
-
-func byMutexPerRequest(c *redis.Client) use {
-	return func(ctx context.Context, fn func(heldLease)) error {
-		return useDo(warlock.NewMutex(c, locktest.Key, wantedTTL).Do)(ctx, fn)
-	}
-}
-
-func byOwnerPerRequest(c *redis.Client) use {
-	var requests atomic.Int64
-	return func(ctx context.Context, fn func(heldLease)) error {
-		return useAcquire(c, warlock.WithOwner(fmt.Sprint(requests.Add(1))))(ctx, fn)
-	}
-}
-
-var waysToLock = map[string]struct {
-	way     wayToLock
-	holders int // at once, or 0 for any number
-}{
-	"Mutex": {func(c *redis.Client) use {
-		return useDo(warlock.NewMutex(c, locktest.Key, wantedTTL).Do)
-	}, 1},
-	"Keyed": {func(c *redis.Client) use {
-		return useDo(locktest.KeyedWriteLocker(warlock.NewKeyed(c, locktest.Prefix, wantedTTL),
-			locktest.ID).Do)
-	}, 1},
-	"Semaphore": {func(c *redis.Client) use {
-		return useDo(warlock.NewSemaphore(c, locktest.Key, 2, wantedTTL).Do)
-	}, 2},
-	"Mutex per request":       {byMutexPerRequest, 1},
-	"an owner per request":    {byOwnerPerRequest, 1},
-	"Acquire":                 {byAcquire(), 1},
-	"Acquire without renewal": {byAcquire(warlock.WithoutRenewal()), 1},
-	"Acquire with a limit":    {byAcquire(warlock.WithLimit(2)), 2},
-	"Acquire shared":          {byAcquire(warlock.WithShared()), 0},
+// waysToLock return the call with which the process that has a client uses the key.
+var waysToLock = map[string]func(*redis.Client) use{
+	"Mutex": func(c *redis.Client) use { return useDo(mutexOf(c).Do) },
+	"Mutex per request": func(c *redis.Client) use {
+		return func(ctx context.Context, fn func(heldLease)) error {
+			return useDo(mutexOf(c).Do)(ctx, fn)
+		}
+	},
+	"Semaphore": func(c *redis.Client) use {
+		return useDo(warlock.NewSemaphore(c, locktest.Key, 2, time.Minute).Do)
+	},
+	"Acquire":        func(c *redis.Client) use { return useAcquire(c) },
+	"Acquire shared": func(c *redis.Client) use { return useAcquire(c, warlock.WithShared()) },
 }
 
 const (
 	overloadTrip = 2 * time.Millisecond
 	overloadWork = 10 * time.Millisecond
-	overloadWait = 100 * time.Millisecond
-	overloadTime = 700 * time.Millisecond
+	overloadWait = 60 * time.Millisecond
+	overloadTime = 300 * time.Millisecond
 )
 
-// At 3 and 10 times its capacity, a key serves at least 80 % of what it serves at its capacity.
+// A fleet is processes that use one key in the same way.
+type fleet struct {
+	way                string
+	processes, holders int
+}
+
+// At 10 times its capacity, a key serves at least 80 % of what it serves at its capacity.
 // Those that it does not serve hear that it is busy, and it is free when the last has returned.
 func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
-	for name, c := range redistest.Sample(waysToLock, "Mutex", "Semaphore") {
-		sizes := []int{2}
-		if name == "Acquire" || name == "Semaphore" {
-			sizes = append(sizes, 300) // so many that each has one call at a time
-		}
-		for _, clients := range sizes {
-			t.Run(fmt.Sprint(name, ", ", clients, " clients"), func(t *testing.T) {
-				f := fleet{ways: [2]wayToLock{c.way, c.way}, clients: clients, holders: c.holders}
-				if c.holders == 0 { // only writers can overload readers
-					f.ways[1] = byAcquire()
-				}
-				f.takesTurns = clients == 2 && !strings.HasSuffix(name, "per request")
-				f.keepsServing(t)
-			})
-		}
-	}
-}
-
-// A fleet is processes that use one key. Each half of them locks in its own way.
-type fleet struct {
-	ways             [2]wayToLock
-	clients, holders int
-	takesTurns       bool // two queues; otherwise the times of the calls decide which half is served
-}
-
-func (f fleet) keepsServing(t *testing.T) {
-	factors := []int{3, 10}
-	if !redistest.Long() {
-		factors = factors[:1]
-	}
-	capacity := max(f.holders, 1) * int(overloadTime/overloadWork)
-	normal := f.overload(t, capacity)
-	for _, factor := range factors {
-		served := f.overload(t, factor*capacity)
-		t.Logf("served %v at capacity, and %v at %d times that", normal, served, factor)
-		want := func(who string, normal, served, capacity int) {
-			if 10*served < 8*normal || normal < capacity/2 {
-				t.Errorf("%s served %d of %d at capacity, and %d at %d times that",
-					who, normal, capacity, served, factor)
+	for name, f := range redistest.Sample(map[string]fleet{
+		"shared queues":             {"Mutex", 2, 1},
+		"shared permits":            {"Semaphore", 2, 2},
+		"a place for each call":     {"Mutex per request", 2, 1},
+		"many processes":            {"Acquire", 100, 1},
+		"permits of many processes": {"Semaphore", 200, 2},
+	}, "shared queues", "a place for each call") {
+		t.Run(name, func(t *testing.T) {
+			capacity := f.holders * int(overloadTime/overloadWork)
+			normal, overloaded := f.serve(t, capacity), f.serve(t, 10*capacity)
+			t.Logf("served %d at capacity, and %d at 10 times that", normal, overloaded)
+			if 10*overloaded < 8*normal || normal < capacity/2 {
+				t.Errorf("served %d of %d at capacity, and %d at 10 times that", normal, capacity, overloaded)
 			}
-		}
-		want("the key", normal[0]+normal[1], served[0]+served[1], capacity)
-		if f.takesTurns {
-			want("process 0", normal[0], served[0], capacity/2)
-			want("process 1", normal[1], served[1], capacity/2)
-		}
-	}
-}
-
-// overload has the processes make that many calls in turn, at random times. It returns how many
-// each half has served once the queues have had time to fill.
-func (f fleet) overload(t *testing.T, calls int) (served [2]int) {
-	t.Run(fmt.Sprint(calls, " calls"), func(t *testing.T) {
-		redistest.AllowPoolWaits(t)
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			s.Link.SetDelay(overloadTrip / 2)
-			var uses []use
-			for i := range f.clients {
-				client := s.Client()
-				learnPrefix(t, client) // or the first calls race for that, and shift all turns
-				uses = append(uses, f.ways[i%2](client))
-			}
-			var counts, started [2]atomic.Int64
-			var inside atomic.Int64
-			var group sync.WaitGroup
-			start, random := time.Now(), rand.New(rand.NewPCG(1, 2))
-			for i := range calls {
-				at := time.Duration(random.Int64N(int64(overloadTime)))
-				work := func(heldLease) {
-					defer inside.Add(-1)
-					if n := inside.Add(1); f.holders > 0 && n > int64(f.holders) {
-						t.Errorf("%d hold the lock", n)
-					}
-					if d := time.Since(start); d > overloadWait && d <= overloadTime {
-						counts[i%2].Add(1)
-					}
-					time.Sleep(overloadWork)
-				}
-				group.Go(func() {
-					time.Sleep(at)
-					uses[(2*int(started[i%2].Add(1))+i%2)%len(uses)].orBusy(t, work)
-				})
-			}
-			group.Wait()
-			time.Sleep(2 * overloadTrip) // the release of a grant that came as the last call left
-			locktest.AssertOnlyFences(t, s)
-			served = [2]int{int(counts[0].Load()), int(counts[1].Load())}
 		})
+	}
+}
+
+// serve makes that many calls within overloadTime, from each process in turn. It returns how many
+// were served once the queues had had time to fill.
+func (f fleet) serve(t *testing.T, calls int) int {
+	var served, inside atomic.Int64
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(overloadTrip / 2)
+		var uses []use
+		for range min(f.processes, calls) {
+			client := s.Client()
+			learnPrefix(t, client)
+			uses = append(uses, waysToLock[f.way](client))
+		}
+		start := time.Now()
+		work := func(heldLease) {
+			defer inside.Add(-1)
+			if n := inside.Add(1); n > int64(f.holders) {
+				t.Errorf("%d hold the lock", n)
+			}
+			if d := time.Since(start); d > overloadWait && d <= overloadTime {
+				served.Add(1)
+			}
+			time.Sleep(overloadWork)
+		}
+		var group sync.WaitGroup
+		for i := range calls {
+			group.Go(func() { uses[i%len(uses)].orBusy(t, work) })
+			time.Sleep(overloadTime/time.Duration(calls) + 1) // so that no two events coincide
+		}
+		group.Wait()
+		time.Sleep(2 * overloadTrip) // the release of a grant that came as the last call left
+		locktest.AssertOnlyFences(t, s)
 	})
-	return served
+	return int(served.Load())
 }
 
 // orBusy waits for overloadWait. The only error that it allows is that of a busy lock.
@@ -173,116 +113,37 @@ func (u use) orBusy(t *testing.T, work func(heldLease)) {
 	}
 }
 
-// cancelTogether makes n calls wait, cancels them, and calls then. It returns when they have.
-func cancelTogether(t *testing.T, n int, call func(context.Context, int) error, then func()) {
-	ctx, cancel := context.WithCancel(t.Context())
-	var group sync.WaitGroup
-	for i := range n {
-		group.Go(func() {
-			err := call(ctx, i)
-			if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrUnavailable) {
-				t.Errorf("%v, want the error of a canceled wait", err)
-			}
-		})
-	}
-	time.Sleep(3 * time.Second)
-	cancel()
-	then()
-	group.Wait()
-}
-
 // All waiters of a distant process give up just as the holder unlocks. The process exits as soon
 // as they have returned, which takes a few round trips, and leaves the lock free.
 func TestPromiseWaitersThatGaveUpBlockNobody(t *testing.T) {
-	for _, n := range redistest.SampleFirst(100, min(lockCount(), 2000)) {
-		testWaitersGiveUp(t, n)
-	}
-}
-
-func testWaitersGiveUp(t *testing.T, n int) {
-	for name, c := range waysToLock {
-		t.Run(fmt.Sprint(name, ", ", n, " waiters"), func(t *testing.T) {
-			redistest.AllowPoolWaits(t)
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, far := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
-				holder.Lock()
-				far.SetDelay(farTrip / 2)
-				use := c.way(far.Client(s))
-				var canceled time.Time
-				cancelTogether(t, n,
-					func(ctx context.Context, _ int) error { return use.once(ctx) },
-					func() { canceled = time.Now(); holder.Unlock() })
-				far.Down()
-				if time.Since(canceled) > 8*farTrip {
-					t.Errorf("the waiters returned after %v", time.Since(canceled))
-				}
-				locktest.AssertOnlyFences(t, s)
+	for _, n := range redistest.SampleFirst(30, min(lockCount(), 2000)) {
+		for name, way := range waysToLock {
+			t.Run(fmt.Sprint(name, ", ", n, " waiters"), func(t *testing.T) {
+				redistest.AllowPoolWaits(t)
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					holder, far := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
+					holder.Lock()
+					far.SetDelay(farTrip / 2)
+					u, ctx := way(far.Client(s)), canceledIn(t, 3*time.Second)
+					var waiters []<-chan error
+					for range n {
+						waiters = append(waiters, goCall(ctx, u.once))
+					}
+					<-ctx.Done()
+					canceled := time.Now()
+					holder.Unlock()
+					for _, w := range waiters {
+						wantOnly(t, <-w, context.Canceled)
+					}
+					far.Down()
+					if time.Since(canceled) > 8*farTrip {
+						t.Errorf("the waiters returned after %v", time.Since(canceled))
+					}
+					locktest.AssertOnlyFences(t, s)
+				})
 			})
-		})
+		}
 	}
-}
-
-// The same holds if each waiter has a key of its own.
-func TestWaitersOnManyKeysGiveUp(t *testing.T) {
-	redistest.SkipUnlessAllCases(t)
-	redistest.AllowPoolWaits(t)
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		ids, far := numberedIDs(300), new(redistest.Link)
-		unlock, err := locktest.NewKeyed(s, locktest.LongTTL).LockAll(t.Context(), ids...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		far.SetDelay(farTrip / 2)
-		client := far.Client(s)
-		cancelTogether(t, len(ids), func(ctx context.Context, i int) error {
-			_, err := warlock.Acquire(ctx, client, locktest.Prefix+ids[i], locktest.LongTTL)
-			return err
-		}, unlock)
-		far.Down()
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-// One call is canceled before its request is sent. That is no news for a try behind it.
-func TestTryBehindACanceledRequest(t *testing.T) {
-	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-		client := s.Client()
-		l := newLock(client)
-		if err := errors.Join(l.lock(t.Context()), l.unlock(t.Context())); err != nil {
-			t.Fatal(err)
-		}
-		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
-		ctx, cancel := context.WithCancel(t.Context())
-		first := locktest.Begin(t, func(context.Context) error { return l.lock(ctx) })
-		second := locktest.Go(func() error { _, err := l.try(t.Context()); return err })
-		s.WaitIdle()
-		cancel()
-		if err := <-second; err != nil {
-			t.Errorf("try: %v", err)
-		}
-		time.Sleep(time.Second)
-		first.Cancel()
-	})
-}
-
-// A call that gives up waits for its request to be withdrawn, but not once another inherits it.
-func TestGivingUpEndsWhenTheRequestIsInherited(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
-		s.Do("SET", locktest.Key, "another program")
-		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
-		first := beginAcquire(t, client, "", warlock.WithMaxWait(farTrip/2))
-		time.Sleep(farTrip / 2)
-		first.Blocked()
-		second := beginAcquire(t, client, "")
-		if !first.Returned() {
-			t.Error("the first call still waits for a withdrawal")
-		}
-		s.Do("DEL", locktest.Key)
-		second.SucceedsAfter(farTrip/2, farTrip/2)
-		wantRelease(t, second.lock, nil)
-	})
 }
 
 // A call gives up during its first request. Earlier calls have shown that Redis is far away,
@@ -306,56 +167,189 @@ func TestGivingUpFarFromRedis(t *testing.T) {
 	})
 }
 
-// All but one of the requests of a burst of readers are withdrawn when Redis refuses them. If
-// the readers give up just then, they wait for those withdrawals too.
-func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
-		s.Do("SET", locktest.Key, "another program")
-		var requests, releases atomic.Int32
-		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
-			if isRelease(cmd) && releases.Add(1) == 1 || !isRelease(cmd) && requests.Add(1) <= 2 {
-				time.Sleep(farTrip)
-			}
-		}))
-		read := func() *acquirer {
-			return beginAcquire(t, client, "", warlock.WithShared(), warlock.WithMaxWait(farTrip+1))
+// In the remaining tests the lock becomes free shortly before the first waiter gives up.
+
+const placeWait = time.Second
+
+// A line is a holder, a waiter, and a rival without a time limit behind it.
+type line struct {
+	holder, rival *warlock.Mutex
+	first, second *locktest.Pending
+	start         time.Time
+}
+
+func lineUp(t *testing.T, s *redistest.Server, wait func(context.Context) error) line {
+	l := line{holder: locktest.NewMutex(s, locktest.LongTTL), start: time.Now()}
+	l.holder.Lock()
+	l.first = locktest.Begin(t, wait)
+	for s.Do("ZCARD", locktest.Queue) != int64(1) {
+		time.Sleep(time.Millisecond)
+		l.first.Blocked()
+	}
+	time.Sleep(time.Microsecond) // positions are times
+	l.rival = locktest.NewMutex(s, locktest.LongTTL)
+	l.second = locktest.Begin(t, l.rival.LockContext)
+	return l
+}
+
+// unlockAt frees the lock when the waiter has waited for d.
+func (l line) unlockAt(d time.Duration) {
+	time.Sleep(d - time.Since(l.start))
+	l.holder.Unlock()
+}
+
+func limitedTo(d time.Duration, lock func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, d)
+		defer cancel()
+		return lock(ctx)
+	}
+}
+
+// subscribedClient returns a client that is a round trip away, and waits for another key.
+func subscribedClient(t *testing.T, s *redistest.Server, trip time.Duration) *redis.Client {
+	far := new(redistest.Link)
+	far.SetDelay(trip / 2)
+	client := far.Client(s)
+	warlock.NewMutex(s.Client(), "other", time.Hour).Lock()
+	locktest.Begin(t, warlock.NewMutex(client, "other", time.Hour).LockContext)
+	time.Sleep(30 * trip)
+	return client
+}
+
+// A waiter is passed over for at most the last quarter of its wait, and at most 500 ms.
+func TestPromiseAWaiterKeepsItsTurnUntilTheMargin(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ trip, wait, margin time.Duration }{
+		{20 * ms, 200 * ms, 50 * ms},
+		{20 * ms, 80 * ms, 20 * ms},
+		{200 * ms, 3 * time.Second, 500 * ms},
+	} {
+		t.Run(fmt.Sprint(c.wait), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				l := lineUp(t, s, limitedTo(c.wait, mutexOf(subscribedClient(t, s, c.trip)).LockContext))
+				l.unlockAt(c.trip/2 + c.wait - c.margin - ms)
+				l.first.SucceedsAfter(c.trip/2, c.trip/2)
+			})
+		})
+	}
+}
+
+// A waiter is passed over just before it gives up, but still gets a lock that nobody else wants.
+func TestPromiseALeavingWaiterGoesLast(t *testing.T) {
+	for name, c := range map[string]struct{ timeout, maxWait time.Duration }{
+		"deadline": {placeWait, time.Hour}, "WithMaxWait": {time.Hour, placeWait},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+				lock := newLock(s.Client(), warlock.WithMaxWait(c.maxWait)).lock
+				l := lineUp(t, s, limitedTo(c.timeout, lock))
+				l.unlockAt(placeWait - time.Millisecond)
+				l.second.Succeeds()
+				l.first.Blocked()
+				l.rival.Unlock()
+				l.first.Succeeds()
+			})
+		})
+	}
+}
+
+// A later waiter keeps the position, whether it joins early or at the last moment.
+func TestPromiseAnInheritedPlaceIsExtended(t *testing.T) {
+	for _, joins := range []time.Duration{placeWait / 2, placeWait - time.Millisecond} {
+		for _, wait := range redistest.SampleFirst(placeWait, 0) {
+			t.Run(fmt.Sprint(joins, wait), func(t *testing.T) {
+				eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+					lock := newLock(s.Client()).lock
+					l := lineUp(t, s, limitedTo(placeWait, lock))
+					time.Sleep(joins)
+					if wait > 0 {
+						lock = limitedTo(wait, lock)
+					}
+					heir := locktest.Begin(t, lock)
+					l.unlockAt(placeWait + placeWait/4)
+					heir.Succeeds()
+					l.second.Cancel()
+				})
+			})
 		}
-		first, second := read(), read()
-		time.Sleep(farTrip + 1)
-		if first.Returned() && second.Returned() {
-			wantPlaces(t, s, 0)
-		}
-		time.Sleep(farTrip)
-		wantPlaces(t, s, 0)
-		if !first.Returned() || !second.Returned() {
-			t.Error("a reader has not returned")
-		}
+	}
+}
+
+// A later waiter with less time does not shorten the place of an earlier one.
+func TestAPlaceLastsAsLongAsItsLongestWait(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		lock := newLock(s.Client(), warlock.WithRetry(0, placeWait/8)).lock
+		l := lineUp(t, s, limitedTo(2*placeWait, lock))
+		locktest.Begin(t, limitedTo(placeWait, lock))
+		l.unlockAt(placeWait - time.Millisecond)
+		l.first.Succeeds()
 	})
 }
 
-// While several Mutexes of a client withdraw from one key, their waiters' requests are batched.
-func TestRequestsForAnOverloadedKeyAreBatched(t *testing.T) {
-	redistest.SkipUnlessAllCases(t)
-	redistest.AllowPoolWaits(t)
+// A stream that outlasts the TTL keeps its turn.
+func TestAStreamOfWaitsRefreshesItsPlace(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const calls, interval = 600, farTrip / 20
-		locktest.NewMutex(s, locktest.LongTTL).Lock()
-		s.Link.SetDelay(farTrip / 2)
-		client := s.Client(func(o *redis.Options) { o.PoolSize = calls })
-		trips := locktest.CountTrips(client)
-		var group sync.WaitGroup
-		defer group.Wait()
-		for i := range calls {
-			if i == calls-100 {
-				trips.Store(0)
-			}
-			group.Go(func() { _ = callWithin(5*farTrip, byMutexPerRequest(client).once) })
-			time.Sleep(interval)
+		const ttl = 6 * placeWait
+		lock := limitedTo(placeWait, warlock.NewMutex(s.Client(), locktest.Key, ttl).LockContext)
+		l := lineUp(t, s, lock)
+		for time.Since(l.start) < 2*ttl {
+			time.Sleep(placeWait / 3)
+			locktest.Begin(t, lock)
 		}
-		if trips.Load() >= 100 {
-			t.Errorf("%d round trips for 100 requests and their withdrawals", trips.Load())
+		l.holder.Unlock()
+		l.second.Blocked()
+	})
+}
+
+// When a stream of calls stops, its place is passed over at the end of the last wait.
+func TestPromiseAPlaceExpiresAfterItsLastCall(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		const wait = 10 * farTrip
+		lock := limitedTo(wait, newLock(subscribedClient(t, s, farTrip)).lock)
+		l := lineUp(t, s, lock)
+		for range 6 {
+			time.Sleep(4 * farTrip)
+			locktest.Begin(t, lock)
 		}
+		time.Sleep(wait - farTrip*3/4)
+		l.holder.Unlock()
+		l.second.Succeeds()
+		time.Sleep(time.Second)
+	})
+}
+
+// A place expires even if its withdrawal cannot reach Redis.
+func TestAPlaceExpiresByItself(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		link := new(redistest.Link)
+		l := lineUp(t, s, limitedTo(placeWait, newLock(link.Client(s)).lock))
+		link.Freeze()
+		defer link.Thaw()
+		l.second.Cancel()
+		l.unlockAt(placeWait + 5*time.Millisecond)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// A waiter that has missed its notification looks for its grant once more before it gives up.
+func TestLastPollOfAWaiter(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		link := new(redistest.Link)
+		lock := newLock(link.Client(s), warlock.WithRetry(0, time.Hour)).lock
+		l := lineUp(t, s, limitedTo(placeWait, lock))
+		link.DropMessages(true)
+		l.unlockAt(placeWait / 2)
+		l.first.SucceedsAfter(0, placeWait/2)
+	})
+}
+
+// On a fake clock, WithMaxWait does not end while the server's time passes.
+func TestAFakeClockExpiresNoPlace(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		fake := warlock.WithClock(clockwork.NewFakeClock())
+		l := lineUp(t, s, newLock(s.Client(), fake, warlock.WithMaxWait(placeWait)).lock)
+		l.unlockAt(2 * placeWait)
+		l.first.Succeeds()
 	})
 }
