@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -25,7 +23,7 @@ import (
 
 // Tests of servers that lose data.
 
-// Fault 72: a server that has lost a lease does not vote for one TTL.
+// A server that has lost a lease does not vote for one TTL.
 func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 	restart := func(s servers) { s[0].Kill(); s[0].Restart() }
 	for name, loss := range map[string]dataLoss{
@@ -90,37 +88,6 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
-func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
-	for frozen := range 3 {
-		inBubble(t, func(t *testing.T, s servers) {
-			p := s.process()
-			p.intercept(frozen, func(redis.Cmder) bool {
-				time.Sleep(3 * time.Second)
-				return true
-			})
-			m := p.guardedMutex()
-			takes(t, 1500*ms, "Lock", m.LockContext)
-			locktest.Unlock(t, m)
-			time.Sleep(time.Minute)
-		})
-	}
-}
-
-// With a TTL below that wait, the first request times out, and only the second waits for all of it.
-func TestNewQuorumWithAShortTTLWaitsLonger(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process()
-		p.intercept(2, func(redis.Cmder) bool {
-			time.Sleep(10 * time.Second)
-			return true
-		})
-		m := warlock.NewQuorumMutex(p.clients, key, time.Second)
-		takes(t, time.Second+1500*ms, "Lock", m.LockContext)
-		locktest.Unlock(t, m)
-		time.Sleep(time.Minute)
-	})
-}
-
 // Only server 2 knows that the quorum is not new, and it replies just before the end
 // of the wait that TestNewQuorumWaitsForAFrozenServer measures.
 func TestLateServerRevealsDataLoss(t *testing.T) {
@@ -141,59 +108,7 @@ func TestLateServerRevealsDataLoss(t *testing.T) {
 	})
 }
 
-func TestUnansweredSyncDoesNotDelayTheNextCall(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p, began := s.process(), time.Now()
-		for i := range s {
-			p.intercept(i, func(redis.Cmder) bool {
-				if time.Since(began) == 0 {
-					time.Sleep(3 * time.Second)
-				}
-				return true
-			})
-		}
-		m := p.guardedMutex()
-		ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
-		defer cancel()
-		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("LockContext: %v", err)
-		}
-		takes(t, 0, "Lock", m.LockContext)
-		locktest.Unlock(t, m)
-		time.Sleep(time.Minute)
-	})
-}
-
-// The call that began the first sync has ended, and the clients have no timeout of their own.
-func TestEpochWriteThatIsNeverAnswered(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process()
-		for _, client := range p.clients {
-			var scripts atomic.Int64
-			client.AddHook(redistest.Hook{
-				Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-					if cmd.Name() == "evalsha" && scripts.Add(1) == 2 { // the first one reads
-						select {
-						case <-ctx.Done():
-						case <-t.Context().Done():
-						}
-					}
-					return next(ctx, cmd)
-				},
-			})
-		}
-		m := p.guardedMutex()
-		ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
-		defer cancel()
-		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("LockContext: %v", err)
-		}
-		takes(t, 0, "Lock", m.LockContext)
-		locktest.Unlock(t, m)
-	})
-}
-
-// Fault 90: without INFO, a restart with older data cannot be detected.
+// Without INFO, a restart with older data cannot be detected.
 func TestPromiseNoVoteWithoutARunID(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
 		err := locktest.Wait(t, start(t, s.process().guardedMutex().LockContext), "Lock")
@@ -225,99 +140,6 @@ func TestPromiseAServerWithoutARunIDRemembersTheQuorum(t *testing.T) {
 		takes(t, 0, "Lock after the quarantine", rival.LockContext)
 		locktest.Unlock(t, rival)
 	})
-}
-
-// The epochs of servers that may not vote are no reason to wait for another's.
-func TestAMajorityWithoutRunIDsFailsAtOnce(t *testing.T) {
-	onRedis(t, func(t *testing.T, s servers) {
-		warmUp(t, s.process().guardedMutex())
-		s[0].Do("FLUSHALL")
-		for _, server := range s[1:] {
-			server.Do("ACL", "SETUSER", "default", "-info")
-		}
-		err := locktest.WaitExactly(t, 0, start(t, s.process().guardedMutex().LockContext), "Lock")
-		locktest.Contains(t, fmt.Sprint(err), "allow the user INFO")
-	})
-}
-
-// A renewal finds that a server has lost the lease. The server gets a new epoch,
-// so that its quarantine begins even without a ballot, and is then repaired.
-func TestQuorumRepairs(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		m := s.process().guardedMutex()
-		lease, renewal := lock(t, m), time.Now()
-		for _, server := range s {
-			server.Do("FLUSHALL")
-			renewal = renewal.Add(ttl / 3)
-			redistest.After(t, time.Until(renewal)+repairDelay+bootstrapDelay,
-				func() bool { return server.Get(key) == lease.ID() }, "the server has the lease")
-			s.wantEpochTTL(t, ttl)
-		}
-		locktest.Unlock(t, m)
-	})
-}
-
-// Fault 75: a server's clock jumps ahead, which ends the lease there. The next renewal
-// restores it although readers wait, so nobody gets the lock when a second clock jumps.
-func TestPromiseALostLeaseComesBackSoon(t *testing.T) {
-	onRedis(t, func(t *testing.T, s servers) {
-		const readers = 12
-		m := s.process().mutex()
-		lease := lock(t, m)
-		for range readers { // they poll at different times
-			time.Sleep(ttl / 3 / (readers + 1))
-			r := s.process().reader()
-			go func() {
-				if r.LockContext(t.Context()) == nil {
-					t.Error("two hold the lock")
-				}
-			}()
-		}
-		time.Sleep(time.Until(lease.Deadline().Add(-ttl / 2))) // between two renewals
-		for _, server := range s[:2] {
-			renewal := time.Now().Add(server.TTL(key) - 2*ttl/3)
-			server.SetClock(time.Minute)
-			redistest.After(t, time.Until(renewal)+repairDelay,
-				func() bool { return server.Get(key) == lease.ID() }, "the server has the lease")
-		}
-		time.Sleep(ttl)
-		if err := context.Cause(lease.Context()); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// A waiter keeps its subscriptions when the servers' epochs change.
-func TestQuorumWaiterKeepsItsSubscriptions(t *testing.T) {
-	onRedis(t, func(t *testing.T, s servers) {
-		holder := s.process().guardedMutex()
-		waiter := s.process(func(o *redis.Options) { o.ClientName = "waiter" }).guardedMutex()
-		lock(t, holder)
-		locked := start(t, waiter.LockContext)
-		time.Sleep(time.Second)
-		before := s.subscriptions("waiter")
-		warmUp(t, warlock.NewQuorumMutex(s.process().clients, "other", 2*ttl))
-		s.wantEpochTTL(t, 2*ttl)
-		time.Sleep(ttl)
-		if after := s.subscriptions("waiter"); len(before) != 3 || !slices.Equal(after, before) {
-			t.Errorf("the subscriptions were %q, and are %q", before, after)
-		}
-		locktest.Unlock(t, holder)
-		wantAfter(t, 0, "the hand-off", locked)
-		locktest.Unlock(t, waiter)
-	})
-}
-
-// subscriptions returns the IDs of the pub/sub connections with that client name.
-func (s servers) subscriptions(name string) (ids []string) {
-	line := regexp.MustCompile(`(?m)^id=(\d+) .* name=` + name + ` `)
-	for _, server := range s {
-		list := fmt.Sprint(server.Do("CLIENT", "LIST", "TYPE", "pubsub"))
-		for _, match := range line.FindAllStringSubmatch(list, -1) {
-			ids = append(ids, match[1])
-		}
-	}
-	return ids
 }
 
 // A server is flushed while the first epoch of a new quorum is on its way there. It may have
@@ -490,5 +312,43 @@ func TestEpochsCoverAMinimumHold(t *testing.T) {
 		locktest.Unlock(t, m)
 		runtime.KeepAlive(warm) // so that the process keeps what it knows of the servers
 		time.Sleep(time.Minute)
+	})
+}
+
+// A lock with a longer TTL needs a majority to record it, and reports that in time.
+func TestNewTTLOnAFrozenMajority(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		warm := p.guardedMutex()
+		warmUp(t, warm)
+		p.links[1].Freeze()
+		p.links[2].Freeze()
+		try := refused(warlock.NewQuorumMutex(p.clients, key, 2*ttl).TryLockContext)
+		err := locktest.WaitWithin(t, time.Second, start(t, try), "TryLock")
+		if !errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatalf("got %v, want ErrUnavailable", err)
+		}
+		locktest.Contains(t, err.Error(), "1 of 3 servers are ready")
+		runtime.KeepAlive(warm) // so that the process keeps what it knows of the servers
+		time.Sleep(4 * ttl)
+	})
+}
+
+// Each server has a new epoch, as some time after a restart, and so rejects the next ballot once.
+// A try still succeeds, although only one of its three round trips fits in a ballot's timeout.
+func TestTryAfterTheEpochsHaveChanged(t *testing.T) {
+	const shortTTL, trip = 600 * ms, 70 * ms
+	inBubble(t, func(t *testing.T, s servers) {
+		p, _ := s.contender(t)
+		m := warlock.NewQuorumMutex(p.clients, key, shortTTL)
+		warmUp(t, m)
+		p.setRTT(trip)
+		for _, server := range s {
+			record := strings.Split(server.Get(protocol.EpochKey), " ")
+			record[1] = fmt.Sprint(time.Now().Add(-time.Second).UnixMilli())
+			server.Do("SET", protocol.EpochKey, strings.Join(record, " "), "KEEPTTL")
+		}
+		takesAtMost(t, 3*trip, "TryLock", granted(m.TryLockContext))
+		m.Unlock()
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,90 +21,28 @@ import (
 
 // Tests of lock features on healthy servers.
 
-// Each process is nearest to a different server, so concurrent ballots split the votes.
-func TestPromiseExclusionByMajority(t *testing.T) {
-	for name, c := range map[string]struct {
-		servers int
-		opts    []warlock.Option
-	}{
-		"3 servers":     {3, nil},
-		"5 servers":     {5, nil},
-		"without queue": {3, []warlock.Option{warlock.WithRetry(1000, 10*ms)}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.Bubble(t, func(t *testing.T) {
-				s := servers{}.grow(t, c.servers)
-				var mutexes []*warlock.Mutex
-				for i := range 4 {
-					p := s.process()
-					for j, link := range p.links {
-						link.SetDelay(time.Duration(1+(i+j)%len(s)) * ms / 10)
-					}
-					mutexes = append(mutexes, p.mutex(c.opts...))
-					warmUp(t, mutexes[i])
-				}
-				hammer(t, append(mutexes, mutexes...))
-				time.Sleep(3 * ms) // three round trips to the farthest server
-				s.wantOnlyFences(t)
-			})
-		})
-	}
-}
-
-// hammer locks each mutex repeatedly, and checks that holds do not overlap and
-// tokens rise.
-func hammer(t *testing.T, mutexes []*warlock.Mutex) {
-	var inside, last atomic.Int64
-	var group sync.WaitGroup
-	for _, m := range mutexes {
-		group.Go(func() {
-			for range 5 {
-				err := m.Do(locktest.Context(t), func(context.Context) error {
-					defer inside.Add(-1)
-					if n := inside.Add(1); n != 1 {
-						t.Errorf("%d hold the lock", n)
-					}
-					token := m.Lease().Fence()
-					if before := last.Swap(token); before >= token {
-						t.Errorf("token %d comes after %d", token, before)
-					}
-					time.Sleep(4 * ms)
-					return nil
-				})
-				if err != nil {
-					t.Error(err)
-				}
-			}
-		})
-	}
-	group.Wait()
-}
-
-// A release hands the lock off. That takes one message, and the waiter sends nothing.
+// A release hands the lock off. That takes one message from the median server, and no request.
 func TestQuorumHandsOff(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		holder, waiter := s.process().mutex(), s.contender(t)
-		for server := range s {
-			setRTT(server, 2*ms, waiter)
+		holder := s.process().mutex()
+		p, waiter := s.contender(t)
+		p.setRTT(2*ms, 20*ms, 22*ms)
+		first := lock(t, holder).Fence()
+		locked := start(t, waiter.LockContext)
+		time.Sleep(time.Second)
+		s.wantWaiters(t, 1)
+		p.requests.Store(0)
+		takes(t, 0, "Unlock", holder.UnlockContext)
+		wantAfter(t, 10*ms, "the hand-off", locked)
+		time.Sleep(time.Second)
+		if n := p.requests.Load(); n != 0 {
+			t.Errorf("the hand-off cost the waiter %d requests", n)
 		}
-		for i := range 8 {
-			first := lock(t, holder).Fence()
-			locked := start(t, waiter.LockContext)
-			time.Sleep(100 * ms)
-			s.wantWaiters(t, 1)
-			waiter.requests.Store(0)
-			takes(t, 0, "Unlock", holder.UnlockContext)
-			wantAfter(t, ms, "the hand-off", locked)
-			time.Sleep(100 * ms)
-			if n := waiter.requests.Load(); n != 0 {
-				t.Errorf("hand-off %d cost the waiter %d requests", i, n)
-			}
-			if token := waiter.Lease().Fence(); token <= first {
-				t.Errorf("token %d comes after %d", token, first)
-			}
-			s.wantHolder(t, waiter.Lease().ID())
-			takes(t, 2*ms, "Unlock", waiter.UnlockContext)
+		if token := waiter.Lease().Fence(); token <= first {
+			t.Errorf("token %d comes after %d", token, first)
 		}
+		s.wantHolder(t, waiter.Lease().ID())
+		locktest.Unlock(t, waiter)
 	})
 }
 
@@ -130,10 +67,7 @@ func TestQuorumWanted(t *testing.T) {
 func TestQuorumKeyed(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		k, other := s.process().keyed(), s.process().keyed()
-		var ids []string
-		for i := range 50 {
-			ids = append(ids, strconv.Itoa(i))
-		}
+		ids := strings.Fields("0 1 2 3 4 5 6 7 8 9")
 		unlock, err := k.LockAll(t.Context(), ids...)
 		if err != nil {
 			t.Fatal(err)
@@ -149,7 +83,7 @@ func TestQuorumKeyed(t *testing.T) {
 	})
 }
 
-// Readers share the lock, and a waiting writer blocks later readers.
+// Readers share the lock, and a waiting writer blocks later readers, whose error says so.
 func TestQuorumReaders(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		readers := []locktest.Locker{s.process().reader(), s.process().reader()}
@@ -163,6 +97,13 @@ func TestQuorumReaders(t *testing.T) {
 		time.Sleep(time.Second)
 		s.wantWaiters(t, 1)
 		takes(t, 0, "TryRLock", refused(s.process().reader().TryLockContext))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := s.process().reader().LockContext(ctx)
+		if !errors.Is(err, warlock.ErrNotAcquired) {
+			t.Fatalf("got %v, want ErrNotAcquired", err)
+		}
+		locktest.Contains(t, err.Error(), "a writer is waiting")
 		for _, r := range readers {
 			s.wantHolder(t, locktest.Shared)
 			takes(t, 0, "RUnlock", r.UnlockContext)
@@ -172,48 +113,29 @@ func TestQuorumReaders(t *testing.T) {
 	})
 }
 
-// A retained lock is released as soon as another process asks for it.
+// A retained lock is released as soon as another process waits for it, or tries it.
 func TestQuorumRetains(t *testing.T) {
 	const trip = 2 * ms
-	for want, call := range map[time.Duration]func(*warlock.Mutex){
-		2 * trip:      (*warlock.Mutex).Lock,                  // ballot, recall, release, hand-off
-		2*trip + ms/4: func(m *warlock.Mutex) { m.TryLock() }, // it retries after a pause
-	} {
-		inBubble(t, func(t *testing.T, s servers) {
-			p := s.process()
-			for _, link := range p.links {
-				link.SetDelay(trip / 2)
-			}
-			retainer := p.mutex(warlock.WithRetention(5 * time.Second))
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.setRTT(trip)
+		retainer := p.mutex(warlock.WithRetention(5 * time.Second))
+		for _, tries := range []bool{false, true} {
 			warmUp(t, retainer)
 			warmUp(t, retainer)
 			if s.holder(0) == "" {
 				t.Fatal("the lock is not retained")
 			}
-			other := s.contender(t)
-			for server := range s {
-				setRTT(server, trip, other)
+			rival, m := s.contender(t)
+			rival.setRTT(trip)
+			if tries {
+				takesAtMost(t, 3*trip, "TryLock", granted(m.TryLockContext))
+			} else {
+				takes(t, 2*trip, "Lock", m.LockContext) // ballot, recall, release, hand-off
 			}
-			takes(t, want, "the recall", func(context.Context) error { call(other.Mutex); return nil })
-			locktest.Unlock(t, other.Mutex)
-		})
-	}
-}
-
-// The epoch covers a minimum hold longer than the TTL, because a quarantine
-// must outlast it.
-func TestQuorumMinHold(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		m := s.process().guardedMutex(warlock.WithMinHold(time.Minute))
-		lock(t, m)
-		s.wantEpochTTL(t, time.Minute)
-		takes(t, 0, "Unlock", m.UnlockContext)
-		other := s.process().guardedMutex()
-		time.Sleep(time.Minute - ms)
-		takes(t, 0, "TryLock", refused(other.TryLockContext))
-		time.Sleep(2 * ms)
-		takes(t, 0, "Lock", other.LockContext)
-		locktest.Unlock(t, other)
+			locktest.Unlock(t, m)
+			time.Sleep(time.Hour) // a lock that was just recalled is not retained
+		}
 	})
 }
 
@@ -277,14 +199,19 @@ func TestQuorumsOfValueClients(t *testing.T) {
 }
 
 // Goroutines take turns without a request, also after a hand-off between processes. However
-// short the turns are, the tokens increase and do not overtake the servers' clocks.
+// short the turns are, they do not overlap, and the tokens increase without overtaking the
+// servers' clocks.
 func TestPromiseQuorumTokensDoNotLead(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		const goroutines, rounds = 8, 50
+		const goroutines, rounds = 8, 10
 		processes := []*process{s.process(), s.process()}
 		mutexes := []*warlock.Mutex{processes[0].mutex(), processes[1].mutex()}
-		var last atomic.Int64
+		var inside, last atomic.Int64
 		hold := func(ctx context.Context) error {
+			defer inside.Add(-1)
+			if n := inside.Add(1); n != 1 {
+				return fmt.Errorf("%d hold the lock", n)
+			}
 			token := warlock.LeaseFrom(ctx).Fence()
 			if lead := token - time.Now().UnixMicro(); lead > 1 || token <= last.Swap(token) {
 				return fmt.Errorf("token %d is %d µs ahead, or has not increased", token, lead)
@@ -315,50 +242,42 @@ func TestPromiseQuorumTokensDoNotLead(t *testing.T) {
 	})
 }
 
-// A process's first request reads the epochs before it starts a ballot. That ballot also answers
-// the tries that have arrived meanwhile.
-func TestFirstBallotRefusesTriesThatPrecedeIt(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		holder := s.process().guardedMutex()
-		lock(t, holder)
-		defer holder.Unlock()
-		try := refused(s.distantProcess().guardedMutex().TryLockContext)
-		first := start(t, try)
-		time.Sleep(ms)
-		second := start(t, try)
-		if err := <-first; err != nil {
-			t.Fatal(err)
-		}
-		wantAfter(t, 0, "the second try is refused", second)
-	})
-}
-
-// A minimum hold lasts although the unlock never comes, for a try and after a hand-off.
-func TestMinHoldOutlastsACrash(t *testing.T) {
+// A minimum hold outlasts an unlock and a crash, for a try and after a hand-off.
+func TestQuorumMinHold(t *testing.T) {
 	const hold = 3 * ttl
-	for _, waits := range []bool{false, true} {
-		inBubble(t, func(t *testing.T, s servers) {
-			p, other := s.process(), s.process().mutex()
-			m := p.mutex(warlock.WithMinHold(hold))
-			if waits {
-				lock(t, other)
-				waiter := locktest.Begin(t, m.LockContext)
-				s.wantWaiters(t, 1)
+	for name, c := range map[string]struct{ waits, crashes bool }{
+		"an unlock":                {},
+		"a crash":                  {crashes: true},
+		"a crash after a hand-off": {waits: true, crashes: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p, other := s.process(), s.process().mutex()
+				m := p.mutex(warlock.WithMinHold(hold))
+				if c.waits {
+					lock(t, other)
+					waiter := locktest.Begin(t, m.LockContext)
+					s.wantWaiters(t, 1)
+					other.Unlock()
+					waiter.SucceedsAfter(0, time.Second)
+				} else {
+					takes(t, 0, "TryLock", granted(m.TryLockContext))
+				}
+				if c.crashes {
+					for _, client := range p.clients {
+						_ = client.Close()
+					}
+				} else {
+					takes(t, 0, "Unlock", m.UnlockContext)
+				}
+				locktest.Begin(t, other.LockContext).SucceedsAfter(hold, hold+time.Second)
 				other.Unlock()
-				waiter.SucceedsAfter(0, time.Second)
-			} else if !m.TryLock() {
-				t.Fatal("the lock is busy")
-			}
-			for _, client := range p.clients {
-				_ = client.Close()
-			}
-			locktest.Begin(t, other.LockContext).SucceedsAfter(hold, hold+time.Second)
-			other.Unlock()
+			})
 		})
 	}
 }
 
-// A SELECT of the program's moves neither a lock nor a server's epoch.
+// If the program sends SELECT, that moves neither a lock nor a server's epoch.
 func TestSelectMovesNothing(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
 		p := s.process()

@@ -206,3 +206,80 @@ func refused(try func(context.Context) (bool, error)) func(context.Context) erro
 		return err
 	}
 }
+
+// setRTT sets the round-trip time to each server in order, or to all if given only one.
+func (p *process) setRTT(trips ...time.Duration) {
+	for i, link := range p.links {
+		link.SetDelay(trips[i%len(trips)] / 2)
+	}
+}
+
+// distantProcess returns a process whose round trips take 20 ms.
+func (s servers) distantProcess() *process {
+	p := s.process()
+	p.setRTT(20 * ms)
+	return p
+}
+
+// contender returns a process that has just waited for another lock, so its
+// subscribers are active and every server can hand a lock to it after its first
+// request. It has spare connections, so no request is delayed by a handshake.
+func (s servers) contender(t *testing.T) (*process, *warlock.Mutex) {
+	p := s.process(failFast)
+	other := warlock.NewQuorumMutex(p.clients, "other", ttl, warlock.QuorumPersistent())
+	lock(t, other)
+	ctx, cancel := context.WithTimeout(t.Context(), ms)
+	defer cancel()
+	second := warlock.NewQuorumMutex(p.clients, "other", ttl, warlock.QuorumPersistent())
+	if second.LockContext(ctx) == nil {
+		t.Fatal("two hold the lock")
+	}
+	other.Unlock()
+	synctest.Wait()
+	for _, client := range p.clients {
+		for range 3 {
+			conn := client.(*redis.Client).Conn()
+			defer conn.Close()
+			conn.Ping(t.Context())
+		}
+	}
+	return p, p.mutex()
+}
+
+// delay delays the matching commands to a server by d.
+func (p *process) delay(server int, matches func(redis.Cmder) bool, d time.Duration) {
+	p.intercept(server, func(cmd redis.Cmder) bool {
+		if matches(cmd) {
+			time.Sleep(d)
+		}
+		return true
+	})
+}
+
+func anyCommand(redis.Cmder) bool { return true }
+
+// takesAtMost fails the test unless f succeeds within limit.
+func takesAtMost(t *testing.T, limit time.Duration, what string, f func(context.Context) error) {
+	t.Helper()
+	if err := locktest.WaitWithin(t, limit, start(t, f), what); err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+}
+
+// granted turns a TryLockContext into a function that succeeds if it gets the lock.
+func granted(try func(context.Context) (bool, error)) func(context.Context) error {
+	return func(ctx context.Context) error {
+		ok, err := try(ctx)
+		if !ok && err == nil {
+			return errors.New("the lock is busy")
+		}
+		return err
+	}
+}
+
+// cancelAfter returns a context without a deadline that is canceled after d.
+func cancelAfter(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(d, cancel)
+	return ctx
+}

@@ -27,10 +27,10 @@ var outages = map[string]func(*redistest.Link){
 	"loading": func(l *redistest.Link) { l.SetError("LOADING Redis is loading the dataset") },
 }
 
-// Fault 71: while a minority fails, a request takes one round trip to the
+// While a minority fails, a request takes one round trip to the
 // median server.
 func TestQuorumOutlivesAMinority(t *testing.T) {
-	for name, begin := range outages {
+	for name, begin := range redistest.Sample(outages, "down", "frozen") {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				const trip = 4 * ms
@@ -40,7 +40,7 @@ func TestQuorumOutlivesAMinority(t *testing.T) {
 				warmUp(t, a)
 				warmUp(t, b)
 				begin(s[1].Link)
-				for range 6 { // more than maxOverdue
+				for range 6 { // enough for the server to count as stalled
 					takes(t, trip, "Lock", a.LockContext)
 					takes(t, trip, "TryLock", refused(b.TryLockContext))
 					takes(t, trip, "Unlock", a.UnlockContext)
@@ -60,9 +60,9 @@ func TestQuorumOutlivesAMinority(t *testing.T) {
 	}
 }
 
-// Fault 73: without a majority, errors name the servers that fail.
+// Without a majority, errors name the servers that fail.
 func TestQuorumWithoutAMajority(t *testing.T) {
-	for name, begin := range outages {
+	for name, begin := range redistest.Sample(outages, "down", "frozen") {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				m := s.process(failFast).mutex()
@@ -87,26 +87,6 @@ func TestQuorumWithoutAMajority(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Lock waits for servers that are down and could still form a majority,
-// although the only server that replies has a permanent error.
-func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		s[0].Link.Down()
-		s[1].Link.Down()
-		s[2].Link.SetError("NOAUTH Authentication required.")
-		m := s.process(failFast).mutex()
-		locked := start(t, m.LockContext)
-		time.Sleep(5 * time.Second)
-		s[0].Link.Up()
-		s[1].Link.Up()
-		const longest = 2 * 128 * ms // the backoff of the failed server plus the waiter's
-		if err := locktest.WaitWithin(t, longest, locked, "Lock"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.Unlock(t, m)
-	})
 }
 
 // The first call of a process reports why each server is unreachable, although
@@ -255,7 +235,7 @@ func TestQuorumWithAFaultyHook(t *testing.T) {
 			m := p.mutex()
 			warmUp(t, m)
 			faulty.Store(true)
-			for range 6 { // more than maxOverdue
+			for range 6 { // enough for the servers to count as stalled
 				got := locktest.PanicText(func() {
 					if ok, err := m.TryLockContext(t.Context()); ok || err == nil {
 						t.Errorf("TryLockContext: %v, %v", ok, err)

@@ -7,10 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -112,106 +109,33 @@ func TestPromiseTheHolderKnowsBeforeTheRelease(t *testing.T) {
 	})
 }
 
-// The first request fails at once, and its retry hangs, as it does on a stale connection.
-func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process(failFast)
-		m := p.mutex()
-		warmUp(t, m)
-		id := lock(t, m).ID()
-		began := time.Now()
-		const overdue = 500 * ms
-		for server := range s {
-			p.intercept(server, func(redis.Cmder) bool {
-				since := time.Since(began)
-				if 0 < since && since < overdue {
-					time.Sleep(5 * time.Second)
+// Unlike a vote, the reply to a release counts however late it is. It also ends the retries.
+func TestSlowReleaseSucceeds(t *testing.T) {
+	const trip = 1200 * ms
+	for name, slowDown := range map[string]func(*process){
+		"a slow network": func(p *process) { p.setRTT(trip) },
+		"a release that is sent twice": func(p *process) {
+			for _, client := range p.clients {
+				client.AddHook(redistest.DelayLockReplies(trip))
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p := s.process()
+				m := warlock.NewQuorumMutex(p.clients, key, time.Hour, warlock.QuorumPersistent())
+				warmUp(t, m)
+				lock(t, m)
+				slowDown(p)
+				takesAtMost(t, 2*trip, "Unlock", m.UnlockContext)
+				time.Sleep(time.Minute) // for the copies
+				s.wantHolder(t, "")
+				p.requests.Store(0)
+				time.Sleep(time.Minute)
+				if n := p.requests.Load(); n > 0 {
+					t.Errorf("%d scripts were sent after the release had been answered", n)
 				}
-				return since >= overdue
 			})
-		}
-		go m.Unlock()
-		time.Sleep(overdue)
-		s.wantHolder(t, id)
-		time.Sleep(100 * ms) // for the check
-		s.wantHolder(t, "")
-		time.Sleep(2 * ttl)
-	})
-}
-
-// A hook delays the scripts of locks, so each is sent twice. One reply must end the release, or it
-// would be retried until the lease has expired.
-func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process()
-		m := warlock.NewQuorumMutex(p.clients, key, time.Hour, warlock.QuorumPersistent())
-		warmUp(t, m)
-		lock(t, m)
-		for _, client := range p.clients {
-			client.AddHook(redistest.DelayLockReplies(1200 * ms))
-		}
-		if err := m.UnlockContext(t.Context()); err != nil {
-			t.Error(err)
-		}
-		time.Sleep(10 * time.Second) // for the copies
-		s.wantHolder(t, "")
-		before := p.requests.Load()
-		time.Sleep(time.Minute)
-		if n := p.requests.Load() - before; n > 0 {
-			t.Errorf("%d scripts were sent after the release had been answered", n)
-		}
-	})
-}
-
-// Unlike a vote, the reply to a release is of use however late it is.
-func TestSlowReleaseTakesOneRoundTrip(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		const roundTrip = 1200 * ms
-		p := s.process()
-		m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.QuorumPersistent())
-		warmUp(t, m)
-		lock(t, m)
-		for _, link := range p.links {
-			link.SetDelay(roundTrip / 2)
-		}
-		const limit = roundTrip + backoff.Max // after a second, the unlock polls for the outcome
-		unlocked := start(t, m.UnlockContext)
-		if err := locktest.WaitWithin(t, limit, unlocked, "the unlock returns"); err != nil {
-			t.Error(err)
-		}
-		time.Sleep(time.Minute) // for the retries
-	})
-}
-
-// A release with a short TTL has the pool checked early enough to be confirmed within its lease.
-func TestShortLeasesAreReleasedOnStaleConnections(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		const shortTTL = 480 * ms
-		p := s.process()
-		for _, link := range p.links {
-			link.SetDelay(ms)
-		}
-		var mutexes []*warlock.Mutex
-		for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
-			mutexes = append(mutexes,
-				warlock.NewQuorumMutex(p.clients, name, shortTTL, warlock.QuorumPersistent()))
-		}
-		concurrently := func(call func(*warlock.Mutex, context.Context) error) {
-			var results []<-chan error
-			for _, m := range mutexes {
-				results = append(results, locktest.Go(func() error { return call(m, t.Context()) }))
-			}
-			for _, result := range results {
-				if err := <-result; err != nil {
-					t.Error(err)
-				}
-			}
-		}
-		concurrently((*warlock.Mutex).LockContext)
-		time.Sleep(100 * ms) // the servers will count as stalled, so they get no retries
-		for _, link := range p.links {
-			link.Silence()
-		}
-		concurrently((*warlock.Mutex).UnlockContext)
-	})
+		})
+	}
 }

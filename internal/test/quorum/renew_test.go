@@ -7,8 +7,11 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
+
+// Tests of renewals, and of the repair of servers that lack the lease.
 
 // Every renewal times out, as it does behind a full pool, but runs before the lease's deadline.
 func TestLateRenewalNeedsAMajority(t *testing.T) {
@@ -50,12 +53,7 @@ func TestLateRenewalDoesNotCountAfterARefusal(t *testing.T) {
 		p := s.process()
 		m := p.mutex()
 		for server := range 2 {
-			p.intercept(server, func(cmd redis.Cmder) bool {
-				if redistest.IsRenewal(cmd) {
-					time.Sleep(1200 * ms)
-				}
-				return true
-			})
+			p.delay(server, redistest.IsRenewal, 1200*ms)
 		}
 		lease := lock(t, m)
 		want := lease.Deadline()
@@ -66,5 +64,25 @@ func TestLateRenewalDoesNotCountAfterARefusal(t *testing.T) {
 		}
 		m.Unlock()
 		time.Sleep(ttl)
+	})
+}
+
+// A reader's lease is repaired as a share, so other readers can still join.
+func TestQuorumRepairsAReader(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		a, b := s.process().reader(), s.process().reader()
+		lease := locktest.MustLock(t, a)
+		s.wantHolder(t, locktest.Shared)
+		s[2].Do("FLUSHALL")
+		if err := lease.Extend(t.Context(), 2*ttl); err != nil {
+			t.Fatal(err)
+		}
+		redistest.After(t, repairDelay, func() bool { return s[2].Get(key) == locktest.Shared },
+			"the server has the share")
+		s[0].Link.SetDelay(time.Second)
+		time.Sleep(ms)
+		takes(t, 2*ms, "a second reader", b.LockContext)
+		locktest.MustUnlock(t, b)
+		locktest.MustUnlock(t, a)
 	})
 }
