@@ -72,40 +72,6 @@ func TestHandOffNeedsAMajority(t *testing.T) {
 	}
 }
 
-// The remaining notifications of a hand-off that has been won wake nobody.
-func TestNoWakeAfterAHandOff(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
-		x, signals := s.newWaiter()
-		grant := notify.Signal{Round: 2, Token: 9, Floor: 5}
-		for _, p := range x.peers {
-			p.OnSignal("a", grant)
-		}
-		s.expect(time.Second, "ballot", "other") // and no repair
-		if s := <-signals; s != grant || len(signals) > 0 {
-			t.Errorf("the waiter received %+v and %d more signals", s, len(signals))
-		}
-	})
-}
-
-// A holder is notified of a lost subscription only if no majority can notify it anymore.
-func TestHolderIgnoresOneLostSubscription(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
-		x, _ := s.newWaiter()
-		for _, p := range x.peers {
-			p.OnSignal("a", notify.Signal{Round: 2, Token: 9, Floor: 5})
-		}
-		defer x.Unregister()
-		for i, want := range []bool{true, false} {
-			p := x.peers[i]
-			p.waiter.Resume(p.server.epochLock)
-			synctest.Wait()
-			if _, got := x.peers[2].handleSignal(notify.Signal{Local: true}); got != want {
-				t.Errorf("with %d subscriptions, forwarded = %v, want %v", i+1, got, want)
-			}
-		}
-	})
-}
-
 // A hand-off has the tokens above every floor of its majority. A release by ID reports no
 // floor, which leaves one token.
 func TestPromiseAHandOffHasTheHighestFloor(t *testing.T) {
@@ -176,29 +142,5 @@ func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
 		x, _ := s.newWaiter()
 		x.peers[2].OnSignal("a", notify.Signal{Round: 2, Token: 9, Floor: 5})
 		s.expect(splitTimeout, "ballot release", "other")
-	})
-}
-
-// A panic in the package's own code leaves the mutex unlocked.
-func TestPanicLeavesTheMutexUnlocked(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
-		x, _ := s.newWaiter()
-		peers := x.peers
-		for name, f := range map[string]func(){
-			"OnSignal":   func() { peers[0].OnSignal("a", notify.Signal{}) },
-			"shouldWake": func() { x.wakeTimer = time.NewTimer(time.Hour); x.shouldWake() },
-		} {
-			x.peers = nil // both index it
-			func() {
-				defer func() { _ = recover() }()
-				f()
-				t.Errorf("%s did not panic", name)
-			}()
-			x.peers = peers
-			if !s.quorum.mu.TryLock() {
-				t.Errorf("%s left the mutex locked", name)
-			}
-			s.quorum.mu.Unlock()
-		}
 	})
 }

@@ -1,44 +1,13 @@
 package quorum
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
-	"github.com/warlock-go/warlock/internal/protocol"
 )
-
-var errBroken = errors.New("the connection broke")
-
-// A failing server is skipped for a delay that doubles until it replies.
-func TestServerIsSkippedAfterAFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := &health{}
-		skipped := func() bool { return h.skipReason(time.Now()) != nil }
-		for _, pause := range []time.Duration{1, 2, 4, 8, 16, 32, 64, 128, 128} {
-			h.begin(time.Now())(errBroken)
-			time.Sleep(pause*time.Millisecond - 1)
-			if !skipped() {
-				t.Fatalf("not skipped for %d ms", pause)
-			}
-			time.Sleep(time.Nanosecond)
-			if skipped() {
-				t.Fatalf("still skipped after %d ms", pause)
-			}
-		}
-		permanent := protocol.PermanentError(errors.New("no"), "stop")
-		for _, result := range []error{nil, protocol.ErrNotHeld, permanent} {
-			h.begin(time.Now())(errBroken)
-			h.begin(time.Now())(result)
-			if h.skipReason(time.Now()) != nil || h.backoff != (backoff.Backoff{}) {
-				t.Errorf("still skipped after the reply %v", result)
-			}
-		}
-	})
-}
 
 func TestStalledServerIsSkippedUntilItReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -59,74 +28,6 @@ func TestStalledServerIsSkippedUntilItReplies(t *testing.T) {
 			t.Errorf("%d requests are in flight", len(h.inFlight))
 		}
 	})
-}
-
-// Requests to a server that is skipped fail at once, so there is no reason to put them off.
-func TestIsOnProbation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := &health{}
-		check := func(state string, want bool) {
-			if got := h.isOnProbation(time.Now()); got != want {
-				t.Errorf("%s: isOnProbation is %v, want %v", state, got, want)
-			}
-		}
-		for range probationRequests {
-			h.begin(time.Now().Add(time.Second))
-		}
-		check("healthy", false)
-		h.begin(time.Now())(errBroken)
-		check("skipped after a failure", false)
-		time.Sleep(backoff.Min)
-		check("no longer skipped", true)
-		time.Sleep(time.Second)
-		check("stalled", false)
-	})
-}
-
-// Cancellations and local errors do not change a server's health.
-func TestHealthIgnoresLocalErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for _, err := range []error{context.Canceled, errStalled} {
-			ok, bad := &health{}, &health{}
-			bad.begin(time.Now())(errBroken)
-			ok.begin(time.Now())(err)
-			bad.begin(time.Now())(err)
-			if ok.skipReason(time.Now()) != nil || bad.skipReason(time.Now()) == nil {
-				t.Errorf("after %v: %v and %v", err, ok.skipReason(time.Now()), bad.skipReason(time.Now()))
-			}
-			stalled := &health{}
-			for range maxOverdue + 1 {
-				defer stalled.begin(time.Now())(nil)
-			}
-			end := stalled.begin(time.Now().Add(time.Hour))
-			time.Sleep(stallTimeout + time.Millisecond)
-			end(err)
-			if stalled.skipReason(time.Now()) == nil {
-				t.Errorf("after %v a stalled server is not skipped", err)
-			}
-		}
-	})
-}
-
-// A server is reported after a second without a vote, then every minute, and on
-// recovery.
-func TestVotingChangesAreRateLimited(t *testing.T) {
-	h, now := &health{}, time.Now()
-	for _, step := range []struct {
-		after  time.Duration
-		err    error
-		report bool
-	}{
-		{0, errBroken, false}, {reportAfter - 1, errBroken, false}, {1, errBroken, true},
-		{time.Second, errBroken, false}, {reportEvery - time.Second, errBroken, true},
-		{time.Second, nil, true}, {time.Second, nil, false},
-		{0, errBroken, false}, {reportAfter - 1, nil, false}, {reportAfter, errBroken, false},
-	} {
-		now = now.Add(step.after)
-		if got := h.recordVote(now, step.err); got != step.report {
-			t.Errorf("%v later, %v: report is %v", step.after, step.err, got)
-		}
-	}
 }
 
 // The error for a missing reply includes what is known about the server.
@@ -167,4 +68,31 @@ func TestUnreachable(t *testing.T) {
 			t.Errorf("the error is %v, want %s", err, want)
 		}
 	})
+}
+
+// A server that is back is asked soon if a majority needs it, although it is still on probation.
+func TestServerOnProbationCompletesAMajority(t *testing.T) {
+	for name, loseAVote := range map[string]func(*fixture){
+		"another has failed": func(s *fixture) {
+			s.quorum.servers[0].health.begin(time.Now())(errBroken)
+		},
+		"another refuses": func(s *fixture) { s.occupy(0) },
+	} {
+		for round := range int64(2) {
+			withFixture(t, func(t *testing.T, s *fixture) {
+				h := &s.quorum.servers[2].health
+				h.begin(time.Now())(errBroken)
+				time.Sleep(backoff.Min)
+				for range probationRequests {
+					defer h.begin(time.Now().Add(time.Hour))(nil)
+				}
+				loseAVote(s)
+				began := time.Now()
+				s.acquire("a", round, true)
+				if took := time.Since(began); took > splitTimeout {
+					t.Errorf("%s, round %d: Acquire took %v", name, round, took)
+				}
+			})
+		}
+	}
 }

@@ -147,6 +147,10 @@ func TestPromiseRepairsRebuildNoMajority(t *testing.T) {
 			h.renew("..x", "failed", "aa-")
 			h.renew("..s", "lost", "---")
 		},
+		"a majority lacks it, and replies far apart": func(h *holder) {
+			h.del(0, 1)
+			h.renew(".s.", "lost", "---")
+		},
 		"an outage leaves no repairs pending": func(h *holder) {
 			h.renew("xxx", "failed", "aaa")
 			h.renew("...", "renewed", "aaa")
@@ -191,6 +195,10 @@ func TestRepairsKeepALease(t *testing.T) {
 				h.del(server)
 				h.renew("...", "renewed", "aaa")
 			}
+		},
+		"the server that lacks it fails the renewal": func(h *holder) {
+			h.del(2)
+			h.renew("..x", "renewed", "aaa")
 		},
 		"one server stays down": func(h *holder) {
 			h.renew("..x", "renewed", "aaa")
