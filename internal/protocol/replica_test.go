@@ -61,3 +61,15 @@ func waitedFor(t *testing.T, client *redis.Client, key string, mode protocol.Mod
 	}
 	return l
 }
+
+func TestReplicaDoesNotRefuseABatch(t *testing.T) {
+	t.Parallel()
+	port := redistest.FreePort(t)
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		b := newBatcher(t, s)
+		b.each(2, acquireCall)
+		s.Do("REPLICAOF", "127.0.0.1", port) // nothing listens there, so it keeps its data
+		defer s.Do("REPLICAOF", "NO", "ONE")
+		b.batch(b.serve(0, tryWith("READONLY")), b.serve(1, tryWith("READONLY")))
+	})
+}

@@ -24,7 +24,7 @@ end}
 // The scripts give the same replies and data whether TIME returns strings or numbers.
 func TestTimeAsNumbers(t *testing.T) {
 	t.Parallel()
-	for _, micros := range []time.Duration{0, 7, 99_999, 100_000, 999_999} {
+	for _, micros := range redistest.SampleFirst[time.Duration](7, 0, 99_999, 100_000, 999_999) {
 		t.Run(fmt.Sprint(int(micros)), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				text, numbers := newPlayer(t, s), newPlayer(t, redistest.StartInBubble(t))

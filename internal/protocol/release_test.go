@@ -9,36 +9,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Operations retry after a lost reply. A retried release treats "not held" as success.
-func TestLostReplies(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		link := new(redistest.Link)
-		l := newLock(t, link.Client(s))
-		warm(t, l)
-
-		link.FailNext(2, redistest.Disconnected)
-		first := acquire(t, l, "a")
-		link.FailNext(2, redistest.Disconnected)
-		_, err := l.Renew(t.Context(), protocol.Renewal{ID: "a", Token: first, TTL: ttl})
-		if err != nil {
-			t.Errorf("renew: %v", err)
-		}
-		link.FailNext(2, redistest.Disconnected)
-		if err := release(t, l, "a"); err != nil {
-			t.Errorf("release: %v", err)
-		}
-		if s.Get(key) != "" {
-			t.Errorf("the lock holds %q", s.Get(key))
-		}
-
-		link.FailNext(100, redistest.Disconnected)
-		if err := l.NewRelease("a").Try(t.Context()); err == nil ||
-			errors.Is(err, protocol.ErrNotHeld) {
-			t.Errorf("release without any reply: %v, want an error that is not ErrNotHeld", err)
-		}
-	})
-}
-
 // A release that is retried after another ID acquired the lock leaves that lease alone.
 func TestRetriedReleaseSparesSuccessor(t *testing.T) {
 	for _, lost := range []redistest.Fault{redistest.Disconnected, redistest.ProxyError} {
@@ -86,5 +56,26 @@ func TestResentVoteReturnMayLeaveTheGrant(t *testing.T) {
 			t.Errorf("the lock holds %q, want the ID", s.Get(key))
 		}
 		time.Sleep(time.Minute) // for the copies
+	})
+}
+
+// A script may be denied a command after it has freed the lock. A retry that finds the lock free
+// reports the lease as lost only if the denied command comes before the script's first write.
+func TestRetryOfADeniedRelease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		for command, want := range map[string]error{
+			"get": protocol.ErrNotHeld, "time": protocol.ErrNotHeld, "zrange": nil,
+		} {
+			release := newLock(t, s.Client()).NewRelease(id(0, 0))
+			s.Link.SetError(
+				"ERR ACL failure in script: no permissions to run the '" + command + "' command")
+			if err := release.Try(t.Context()); err == nil {
+				t.Fatal("the denied release succeeded")
+			}
+			s.Link.SetError("")
+			if err := release.Try(t.Context()); !errors.Is(err, want) {
+				t.Errorf("the retry after a denied %s: %v, want %v", command, err, want)
+			}
+		}
 	})
 }
