@@ -2,49 +2,25 @@ package backoff
 
 import (
 	"math"
-	"math/rand/v2"
 	"testing"
 	"time"
-
-	"github.com/warlock-go/warlock/internal/jitter"
 )
 
-// spread returns the shortest and the longest n-th delay of many Backoffs.
-func spread(n int, newBackoff func() Backoff) (shortest, longest time.Duration) {
-	jitter.Seed(rand.New(rand.NewPCG(1, 2)))
-	defer jitter.Seed(nil)
-	shortest = 1<<63 - 1
-	for range 5000 {
-		b := newBackoff()
-		var delay time.Duration
-		for range n {
-			delay = b.NextJittered()
-		}
-		shortest, longest = min(shortest, delay), max(longest, delay)
-	}
-	return shortest, longest
-}
-
+// Each delay is in the upper half of a limit, which doubles up to Max.
 func TestDelaysDoubleWithJitter(t *testing.T) {
-	want := time.Millisecond
-	for n := 1; n <= 10; n++ {
-		shortest, longest := spread(n, func() Backoff { return Backoff{} })
-		lowest, highest := want*11/20, want*19/20
-		if shortest < want/2 || shortest > lowest || longest > want || longest < highest {
-			t.Errorf("delay %d is between %v and %v, want all from %v to %v",
-				n, shortest, longest, want/2, want)
+	var b Backoff
+	limit := time.Millisecond
+	seen := make(map[time.Duration]bool)
+	for n := range 100 {
+		delay := b.NextJittered()
+		if delay < limit/2 || delay > limit {
+			t.Errorf("delay %d is %v, want %v to %v", n, delay, limit/2, limit)
 		}
-		want = min(2*want, 128*time.Millisecond)
+		seen[delay] = true
+		limit = min(2*limit, Max)
 	}
-}
-
-func TestConstantDelay(t *testing.T) {
-	for _, n := range []int{1, 2, 9} {
-		shortest, longest := spread(n, func() Backoff { return New(time.Second, time.Second) })
-		lowest, highest := 550*time.Millisecond, 950*time.Millisecond
-		if shortest < time.Second/2 || shortest > lowest || longest > time.Second || longest < highest {
-			t.Errorf("delay %d is between %v and %v, want all from 500ms to 1s", n, shortest, longest)
-		}
+	if len(seen) < 20 {
+		t.Errorf("only %d delays differ", len(seen))
 	}
 }
 

@@ -33,9 +33,6 @@ func TestJitter(t *testing.T) {
 	if slices.Equal(first, draw()) {
 		t.Error("the same results without a seed")
 	}
-}
-
-func TestOfZero(t *testing.T) {
 	if d := jitter.Of(0); d != 0 {
 		t.Errorf("Of(0) = %v", d)
 	}

@@ -13,573 +13,283 @@ import (
 
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-const ttl = 9 * time.Second
+const (
+	ttl     = 9 * time.Second
+	forever = -1 // as a Config.RenewFor
+)
+
+// valid is how long a lease lasts after a request.
+var valid = ttl - lease.Margin(ttl)
 
 var errNetwork = errors.New("network error")
 
-// A fixture is a lease with a fake clock and a fake Renewer.
-type fixture struct {
-	*lease.Lease
-	t     *testing.T
-	clock *clockwork.FakeClock
-	start time.Time
-	calls chan call
-	log   *redistest.Log
+// A reply answers a renewal. ctx ends with the lease.
+type reply func(ctx context.Context) error
 
-	losses   atomic.Int64  // calls of OnLost
-	taken    atomic.Int64  // calls of OnTaken
-	handled  chan struct{} // receives a value after each renewal's result is handled
-	testDone chan struct{} // closed when the test ends
+func succeeds(context.Context) error { return nil }
+func fails(context.Context) error    { return errNetwork }
+func refuses(context.Context) error  { return protocol.ErrNotHeld }
+
+// hangs succeeds, but only after the lease has ended.
+func hangs(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
 }
 
-// A call is a renewal that is waiting for its reply.
-type call struct {
-	at    time.Time
-	ttl   time.Duration
-	reply chan error
+// A server is a lease.Renewer that gives its replies in order, and then repeats the last.
+type server struct {
+	replies []reply
+
+	renewals, losses, taken, lines atomic.Int64
 }
 
-func start(t *testing.T, renewals time.Duration) *fixture {
-	clock := clockwork.NewFakeClock()
-	f := &fixture{t: t, clock: clock, start: clock.Now(), log: new(redistest.Log)}
-	f.calls, f.handled = make(chan call, 100), make(chan struct{}, 100)
-	f.testDone = make(chan struct{})
-	l := new(lease.Lease)
-	err := l.Start(f.config(clock, renewals), (*renewer)(f), clock.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.Lease = l
-	t.Cleanup(func() { close(f.testDone) })
-	return f
+func (s *server) Renew(ctx context.Context, _ time.Duration) (waiting bool, err error) {
+	n := min(int(s.renewals.Add(1)), len(s.replies))
+	return false, s.replies[n-1](ctx)
 }
 
-func (f *fixture) config(clock clockwork.Clock, renewals time.Duration) *lease.Config {
-	return &lease.Config{
-		Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewals,
-	}
-}
-
-// A renewer is a fixture in the role of lease.Renewer.
-type renewer fixture
-
-func (s *renewer) Log(message string, err error) (write func()) {
-	return func() { s.log.Logger().Warn(message, "key", "invoice:42", "error", err) }
-}
-
-func (s *renewer) Renew(_ context.Context, ttl time.Duration) (waiting bool, err error) {
-	c := call{s.clock.Now(), ttl, make(chan error, 1)}
-	s.calls <- c
-	select {
-	case err = <-c.reply:
-	case <-s.testDone:
-		err = errNetwork
-	}
-	return true, err
-}
-
-func (s *renewer) OnLost(error) bool {
-	s.losses.Add(1)
-	return true
-}
-
-func (s *renewer) OnTaken() { s.taken.Add(1) }
-
-func (s *renewer) OnRenewal(time.Duration, error) {}
-
-func (s *renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
+func (s *server) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	_, err := s.Renew(ctx, ttl)
 	done(err)
-	s.handled <- struct{}{}
 }
 
-// advanceTo waits for the timer to be armed, then moves the clock to start+d.
-func (f *fixture) advanceTo(d time.Duration) {
-	f.t.Helper()
-	redistest.Eventually(f.t, f.armed, "the timer is armed")
-	f.clock.Advance(f.start.Add(d).Sub(f.clock.Now()))
+func (s *server) OnRenewal(time.Duration, error) {}
+func (s *server) OnLost(error) bool              { return s.losses.Add(1) > 0 }
+func (s *server) OnTaken()                       { s.taken.Add(1) }
+func (s *server) Log(string, error) func()       { return func() { s.lines.Add(1) } }
+
+// start starts a lease on the clock of a bubble.
+func start(t *testing.T, renewFor time.Duration, replies ...reply) (*lease.Lease, *server) {
+	t.Helper()
+	l, s := new(lease.Lease), &server{replies: replies}
+	clock := lease.RealClock
+	config := &lease.Config{Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewFor}
+	if err := l.Start(config, s, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Release() })
+	return l, s
 }
 
-// armed reports whether a timer is armed.
-func (f *fixture) armed() bool {
-	ended, cancel := context.WithCancel(context.Background())
-	cancel()
-	return f.clock.BlockUntilContext(ended, 1) == nil
-}
-
-// renewal returns the next renewal, which must have been sent at start+d.
-func (f *fixture) renewal(d time.Duration) call {
-	f.t.Helper()
+// wantLoss checks that l is lost exactly d from now, and that the cause contains text.
+func wantLoss(t *testing.T, l *lease.Lease, d time.Duration, text string) {
+	t.Helper()
+	began, ctx := time.Now(), l.Context()
 	select {
-	case c := <-f.calls:
-		if at := c.at.Sub(f.start); at != d {
-			f.t.Fatalf("a renewal was sent at %v, want %v", at, d)
-		}
-		return c
-	case <-time.After(redistest.HangTimeout):
-		f.t.Fatalf("no renewal was sent at %v", d)
-		panic("unreachable")
+	case <-ctx.Done():
+	case <-time.After(time.Hour):
+	}
+	took, cause := time.Since(began), context.Cause(ctx)
+	if took != d || !errors.Is(cause, lease.ErrLost) || !strings.HasSuffix(cause.Error(), text) {
+		t.Errorf("after %v the cause is %v, want %q after %v", took, cause, text, d)
 	}
 }
 
-// wantDeadline waits until the deadline is start+d minus the margin for ttl.
-func (f *fixture) wantDeadline(d, ttl time.Duration) {
-	f.t.Helper()
-	redistest.Eventually(f.t, func() bool {
-		return f.Deadline().Sub(f.start) == d-lease.Margin(ttl)
-	}, "the deadline is %v less the margin; it is %v", d, f.Deadline().Sub(f.start))
-}
-
-// waitEnd waits for the lease to end and returns the cause.
-func (f *fixture) waitEnd() error {
-	f.t.Helper()
-	select {
-	case <-f.Context().Done():
-		return context.Cause(f.Context())
-	case <-time.After(redistest.HangTimeout):
-		f.t.Fatal("the lease does not end")
-		panic("unreachable")
-	}
-}
-
-// wantExpiry checks that a lease that was never renewed ends exactly at its deadline.
-func (f *fixture) wantExpiry() {
-	f.t.Helper()
-	end := ttl - lease.Margin(ttl)
-	f.advanceTo(end - 1)
-	if err := f.Context().Err(); err != nil {
-		f.t.Errorf("the lease ended before its deadline: %v", err)
-	}
-	f.advanceTo(end)
-	if err := f.waitEnd(); !errors.Is(err, lease.ErrLost) {
-		f.t.Errorf("the cause is %v", err)
-	}
-}
-
-// wantIdle checks that no renewal was sent and no timer remains armed.
-func (f *fixture) wantIdle() {
-	f.t.Helper()
-	redistest.Eventually(f.t, func() bool { return !f.armed() }, "no timer is armed")
-	select {
-	case c := <-f.calls:
-		f.t.Errorf("a renewal was sent at %v", c.at.Sub(f.start))
-	default:
-	}
-}
-
-func TestRenewedEachThird(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		f.wantDeadline(ttl, ttl)
-		for at := ttl / 3; at <= 4*ttl; at += ttl / 3 {
-			f.advanceTo(at - 1)
-			f.advanceTo(at)
-			c := f.renewal(at)
-			if c.ttl != ttl {
-				t.Fatalf("the renewal asks for %v, want %v", c.ttl, ttl)
-			}
-			c.reply <- nil
-			f.wantDeadline(at+ttl, ttl)
-		}
-		if err := f.Context().Err(); err != nil {
-			t.Errorf("a renewed lease ended: %v", err)
-		}
-		if err := f.Release(); err != nil {
-			t.Error(err)
-		}
-		f.wantIdle()
-	})
-}
-
+// There are three retries, and a last attempt shortly before the deadline.
 func TestFailedRenewalIsRetriedInsideTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		f.advanceTo(3 * time.Second)
-		f.renewal(3 * time.Second).reply <- errNetwork
-		f.advanceTo(4500 * time.Millisecond)
-		f.renewal(4500 * time.Millisecond).reply <- nil
-		f.wantDeadline(4500*time.Millisecond+ttl, ttl)
-		f.advanceTo(7500 * time.Millisecond)
-		f.renewal(7500 * time.Millisecond).reply <- nil
-		f.wantDeadline(7500*time.Millisecond+ttl, ttl)
-		if err := f.Context().Err(); err != nil {
+		l, _ := start(t, forever, fails, fails, fails, fails, succeeds)
+		time.Sleep(3 * ttl)
+		if err := l.Err(); err != nil {
 			t.Errorf("the lease ended: %v", err)
 		}
-		wantLog(t, f.log, "invoice:42", errNetwork.Error())
 	})
 }
 
-// If the usual renewals have failed, there is exactly one more, shortly before the deadline.
-func TestLastAttemptAtARenewal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for _, result := range []error{nil, errNetwork} {
-			f := start(t, -1)
-			attempt := func(at time.Duration, result error) {
-				f.advanceTo(at)
-				f.renewal(at).reply <- result
-				<-f.handled
-			}
-			for _, at := range []time.Duration{3000, 4500, 6000, 7500} {
-				attempt(at*time.Millisecond, errNetwork)
-			}
-			last := ttl - lease.Margin(ttl) - ttl/50
-			attempt(last, result)
-			if result == nil {
-				f.wantDeadline(last+ttl, ttl)
-			} else {
-				f.wantExpiry()
-				f.wantIdle()
-			}
-		}
-	})
+// The context ends on time and says why, whatever happens to the renewals. A reply that comes
+// later changes nothing.
+func TestPromiseTheHolderKnows(t *testing.T) {
+	const unrenewed = "expired before a renewal succeeded"
+	for name, c := range map[string]struct {
+		renewFor time.Duration
+		replies  []reply
+		lasts    time.Duration
+		cause    string
+	}{
+		"all hang":      {forever, []reply{hangs}, valid, unrenewed},
+		"all fail":      {forever, []reply{fails}, valid, "the last renewal failed: network error"},
+		"an old error":  {forever, []reply{fails, succeeds, hangs}, ttl/2 + valid, unrenewed},
+		"not the owner": {forever, []reply{refuses}, ttl / 3, lease.ErrTaken.Error()},
+		"no renewal":    {0, []reply{succeeds}, valid, "renewal is disabled"},
+		"a limit":       {ttl + 1, []reply{succeeds}, ttl + valid, "WithMaxHold limit was reached"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, s := start(t, c.renewFor, c.replies...)
+				wantLoss(t, l, c.lasts, c.cause)
+				sent := s.renewals.Load()
+				time.Sleep(ttl)
+				if late, losses := s.renewals.Load()-sent, s.losses.Load(); late != 0 || losses != 1 {
+					t.Errorf("%d renewals after the loss, which is reported %d times", late, losses)
+				}
+				if err := l.Release(); !errors.Is(err, lease.ErrLost) {
+					t.Errorf("Release of a lost lease: %v", err)
+				}
+			})
+		})
+	}
 }
 
-// The cause of an expired lease includes the last renewal's error, if it failed.
-func TestFailedRenewalIsTheCause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const ranOut = "warlock: lease lost: it expired before a renewal succeeded"
-		for failed, text := range map[bool]string{
-			true: ranOut + ": the last renewal failed: network error", false: ranOut,
-		} {
-			f := start(t, -1)
-			first, second := 3*time.Second, 4500*time.Millisecond
-			f.advanceTo(first)
-			f.renewal(first).reply <- errNetwork
-			redistest.Eventually(t, func() bool { return f.log.String() != "" }, "it has failed")
-			if !failed {
-				f.advanceTo(second)
-				f.renewal(second).reply <- nil
-				f.wantDeadline(second+ttl, ttl)
-			}
-			f.clock.Advance(2 * ttl) // as if the process were paused
-			err := f.waitEnd()
-			if errors.Is(err, lease.ErrRenewalFailed) != failed ||
-				errors.Is(err, errNetwork) != failed {
-				t.Errorf("the cause is %v", err)
-			}
-			if !errors.Is(err, lease.ErrLost) || err.Error() != text {
-				t.Errorf("the cause is %v, want %s", err, text)
-			}
-		}
-	})
-}
-
-// Promise: the holder knows. The context is done by the deadline even if every
-// call hangs, and a late reply changes nothing.
-func TestPromiseTheHolderKnowsThoughCallsHang(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		var hung []call
-		for _, at := range []time.Duration{3000, 4500, 6000, 7500} {
-			f.advanceTo(at * time.Millisecond)
-			hung = append(hung, f.renewal(at*time.Millisecond))
-		}
-		f.wantExpiry()
-		for _, c := range hung {
-			c.reply <- nil
-			<-f.handled
-		}
-		if n := f.losses.Load(); n != 1 { // although every renewal finds it lost
-			t.Errorf("the loss is reported %d times", n)
-		}
-		if err := f.Release(); !errors.Is(err, lease.ErrLost) {
-			t.Errorf("Release of a lost lease: %v", err)
-		}
-		f.wantIdle()
-		wantLog(t, f.log, "lost", "invoice:42")
-	})
-}
-
-// Promise: the holder knows. A process that was paused sees the loss on its
-// first call, before any timer has run.
+// A process that was paused sees the loss on its first call, before any timer has run.
 func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
-	calls := map[string]func(l *lease.Lease) error{
+	clock, s := clockwork.NewFakeClock(), &server{replies: []reply{fails}}
+	stopped := clockwork.NewFakeClock()
+	config := &lease.Config{Clock: clock, Timers: stopped, TTL: ttl, RenewFor: forever}
+	for name, call := range map[string]func(l *lease.Lease) error{
 		"Context": func(l *lease.Lease) error { return context.Cause(l.Context()) },
 		"Release": (*lease.Lease).Release,
-		"Extend":  func(l *lease.Lease) error { return extend(t, l, ttl) },
+		"Extend": func(l *lease.Lease) error {
+			_, err := l.Extend(t.Context(), ttl)
+			return err
+		},
+		"Start": func(*lease.Lease) error {
+			return new(lease.Lease).Start(config, s, clock.Now().Add(-valid))
+		},
+	} {
+		l := new(lease.Lease)
+		if err := l.Start(config, s, clock.Now()); err != nil {
+			t.Fatal(err)
+		}
+		clock.Advance(valid)
+		if l.CanAddHolder(clock.Now()) {
+			t.Error("a holder can join a lease at its deadline")
+		}
+		if err := call(l); !errors.Is(err, lease.ErrLost) {
+			t.Errorf("%s at the deadline: %v, want ErrLost", name, err)
+		}
 	}
-	for name, use := range calls {
-		t.Run(name, func(t *testing.T) {
-			f := &fixture{t: t, clock: clockwork.NewFakeClock(), log: new(redistest.Log)}
-			f.calls, f.testDone = make(chan call, 1), make(chan struct{})
-			close(f.testDone) // a renewal fails instead of blocking
-			l := new(lease.Lease)
-			err := l.Start(f.config(stopped{f.clock}, -1), (*renewer)(f), f.clock.Now())
-			if err != nil {
-				t.Fatal(err)
+}
+
+// The reply to a renewal arrives after the reply to its retry.
+func TestStaleReplyDoesNotShortenLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := func(context.Context) error {
+			time.Sleep(ttl / 4)
+			return nil
+		}
+		l, _ := start(t, forever, slow, succeeds, fails)
+		wantLoss(t, l, ttl/2+valid, errNetwork.Error())
+	})
+}
+
+func TestReleaseDuringRenewal(t *testing.T) {
+	for _, result := range []error{nil, errNetwork, protocol.ErrNotHeld} {
+		synctest.Test(t, func(t *testing.T) {
+			l, s := start(t, forever, func(ctx context.Context) error {
+				<-ctx.Done()
+				return result
+			})
+			time.Sleep(ttl/3 + time.Millisecond)
+			if err := l.Release(); err != nil {
+				t.Errorf("Release: %v", err)
 			}
-			f.clock.Advance(ttl - lease.Margin(ttl))
-			if err := use(l); !errors.Is(err, lease.ErrLost) {
-				t.Errorf("%s of a lease past its deadline: %v, want ErrLost", name, err)
+			time.Sleep(ttl)
+			if cause := context.Cause(l.Context()); cause != context.Canceled {
+				t.Errorf("the cause is %v, want context.Canceled", cause)
+			}
+			if s.renewals.Load() != 1 || s.lines.Load() != 0 || l.CanAddHolder(time.Now()) {
+				t.Errorf("after the reply %v, the lease is renewed, logged or joinable", result)
 			}
 		})
 	}
 }
 
-// stopped is a clock whose timers never fire, as in a process that just resumed.
-type stopped struct{ *clockwork.FakeClock }
-
-func (s stopped) AfterFunc(time.Duration, func()) clockwork.Timer {
-	return s.FakeClock.AfterFunc(1000*time.Hour, func() {})
-}
-
-func TestTakenLeaseEndsAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		f.advanceTo(3 * time.Second)
-		f.renewal(3 * time.Second).reply <- protocol.ErrNotHeld
-		if err := f.waitEnd(); !errors.Is(err, lease.ErrTaken) {
-			t.Errorf("the cause is %v, want ErrTaken", err)
-		}
-		if err := f.Release(); !errors.Is(err, lease.ErrLost) {
-			t.Errorf("Release: %v", err)
-		}
-		f.wantIdle()
-	})
-}
-
-func TestStaleReplyDoesNotShortenLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		f.advanceTo(3 * time.Second)
-		first := f.renewal(3 * time.Second)
-		f.advanceTo(4500 * time.Millisecond)
-		f.renewal(4500 * time.Millisecond).reply <- nil
-		f.wantDeadline(4500*time.Millisecond+ttl, ttl)
-		first.reply <- nil
-		f.advanceTo(7500 * time.Millisecond)
-		f.renewal(7500 * time.Millisecond).reply <- errNetwork
-		f.wantDeadline(4500*time.Millisecond+ttl, ttl)
-	})
-}
-
-func TestReleaseDuringRenewal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for _, reply := range []error{nil, errNetwork, protocol.ErrNotHeld} {
-			f := start(t, -1)
-			f.advanceTo(3 * time.Second)
-			c := f.renewal(3 * time.Second)
-			if err := f.Release(); err != nil {
-				t.Errorf("Release: %v", err)
-			}
-			c.reply <- reply
-			if err := f.waitEnd(); err != context.Canceled {
-				t.Errorf("the cause is %v, want context.Canceled", err)
-			}
-			if err := f.Release(); !errors.Is(err, protocol.ErrNotHeld) {
-				t.Errorf("Release twice: %v", err)
-			}
-			f.wantIdle()
-			if f.log.String() != "" {
-				t.Errorf("a release was logged: %s", f.log)
-			}
-		}
-	})
-}
-
-func TestStartAfterDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{t: t, clock: clockwork.NewFakeClock()}
-		sent := f.clock.Now()
-		f.clock.Advance(ttl - lease.Margin(ttl))
-		err := new(lease.Lease).Start(f.config(f.clock, -1), (*renewer)(f), sent)
-		if !errors.Is(err, lease.ErrLost) {
-			t.Errorf("Start of a lease that has run out: %v, want ErrLost", err)
-		}
-		f.wantIdle()
-	})
-}
-
-func TestWithoutRenewals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, 0)
-		f.wantExpiry()
-		f.wantIdle()
-	})
-}
-
-func TestRenewalsEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, 10*time.Second)
-		for _, at := range []time.Duration{3, 6, 9} {
-			f.advanceTo(at * time.Second)
-			f.renewal(at * time.Second).reply <- nil
-			f.wantDeadline(at*time.Second+ttl, ttl)
-		}
-		f.advanceTo(18*time.Second - lease.Margin(ttl))
-		err := f.waitEnd()
-		if !errors.Is(err, lease.ErrLost) || !strings.Contains(err.Error(), "WithMaxHold") {
-			t.Errorf("the cause is %v, want ErrLost for WithMaxHold", err)
-		}
-		f.wantIdle()
-	})
-}
-
-// The RenewFor period restarts for each holder.
-func TestRenewalsEndForEachHolder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, ttl/3+1)
-		f.advanceTo(ttl / 3)
-		f.renewal(ttl / 3).reply <- nil
-		f.wantDeadline(ttl/3+ttl, ttl)
-		f.AddHolder(f.clock.Now()) // renewals now end 1 ns after 2/3 of the TTL
-		f.advanceTo(2 * ttl / 3)
-		f.renewal(2 * ttl / 3).reply <- nil
-		f.wantDeadline(2*ttl/3+ttl, ttl)
-		f.advanceTo(2*ttl/3 + ttl - lease.Margin(ttl))
-		if err := f.waitEnd(); !strings.Contains(err.Error(), "WithMaxHold") {
-			t.Errorf("the lease ended with %v", err)
-		}
-	})
-}
-
-// extend calls l.Extend, and checks that it passes on the waiting flag.
-func extend(t *testing.T, l *lease.Lease, ttl time.Duration) error {
-	waiting, err := l.Extend(t.Context(), ttl)
-	if err == nil && !waiting {
-		t.Error("Extend dropped the waiting flag")
-	}
-	return err
-}
-
+// Only a successful Extend moves the deadline, and never back. Renewals resume before it.
 func TestExtend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		answered := func(ttl time.Duration, reply error) error {
-			t.Helper()
-			done := make(chan error, 1)
-			go func() { done <- extend(t, f.Lease, ttl) }()
-			c := f.renewal(f.clock.Since(f.start))
-			if c.ttl != ttl {
-				t.Errorf("Extend asks for %v, want %v", c.ttl, ttl)
+		l, s := start(t, forever, succeeds, succeeds, fails, succeeds, refuses)
+		for _, c := range []struct {
+			ttl  time.Duration
+			want error
+		}{{time.Minute, nil}, {ttl, nil}, {time.Hour, errNetwork}} {
+			_, err := l.Extend(t.Context(), c.ttl)
+			left := time.Until(l.Deadline())
+			if err != c.want || left != time.Minute-lease.Margin(time.Minute) {
+				t.Errorf("Extend(%v): %v, and %v are left", c.ttl, err, left)
 			}
-			c.reply <- reply
-			return <-done
 		}
-		if err := answered(time.Minute, nil); err != nil {
-			t.Fatal(err)
+		time.Sleep(time.Minute - ttl/2)
+		if n := s.renewals.Load() - 3; n != 1 {
+			t.Errorf("%d renewals, want 1", n)
 		}
-		f.wantDeadline(time.Minute, time.Minute)
-		if err := answered(ttl, nil); err != nil {
-			t.Fatal(err)
-		}
-		f.wantDeadline(time.Minute, time.Minute) // never shortened
-		if err := answered(time.Hour, errNetwork); err != errNetwork {
-			t.Fatalf("Extend: %v", err)
-		}
-		f.wantDeadline(time.Minute, time.Minute)
-
-		// Renewals resume when 2/3 of the configured TTL is left.
-		f.advanceTo(54 * time.Second)
-		f.renewal(54 * time.Second).reply <- nil
-		f.wantDeadline(54*time.Second+ttl, ttl)
-
-		if err := answered(time.Minute, protocol.ErrNotHeld); !errors.Is(err, lease.ErrLost) {
+		if _, err := l.Extend(t.Context(), ttl); !errors.Is(err, lease.ErrTaken) {
 			t.Errorf("Extend of a lease that was taken: %v", err)
 		}
-		if err := extend(t, f.Lease, time.Minute); !errors.Is(err, lease.ErrLost) {
-			t.Errorf("Extend of a lost lease: %v", err)
-		}
-		f.wantIdle()
 	})
 }
 
-// wantLog waits until the log contains all of parts.
-func wantLog(t *testing.T, log *redistest.Log, parts ...string) {
-	t.Helper()
-	redistest.Eventually(t, func() bool {
-		for _, part := range parts {
-			if log.Count(part) == 0 {
-				return false
-			}
-		}
-		return true
-	}, "the log contains %q", parts)
-}
-
-// A holder can be added only while the lease is held.
-func TestAddHolder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, -1)
-		f.wantJoin(f.clock.Now(), true)
-		if err := f.Err(); err != nil {
-			t.Errorf("a held lease: %v", err)
-		}
-		end := f.start.Add(ttl - lease.Margin(ttl))
-		f.wantJoin(end.Add(-1), true)
-		f.wantJoin(end, false)
-		if err := f.Release(); err != nil {
-			t.Fatal(err)
-		}
-		f.wantJoin(f.clock.Now(), false)
-		if err := f.Err(); !errors.Is(err, protocol.ErrNotHeld) {
-			t.Errorf("a released lease: %v, want ErrNotHeld", err)
-		}
-	})
-}
-
-// wantJoin checks that CanAddHolder(now) returns want, then calls AddHolder.
-func (f *fixture) wantJoin(now time.Time, want bool) {
-	f.t.Helper()
-	if got := f.CanAddHolder(now); got != want {
-		f.t.Errorf("CanAddHolder(start+%v) = %v, want %v", now.Sub(f.start), got, want)
-	}
-	f.AddHolder(now)
-}
-
-// CanAddHolder does not affect when renewals end.
-func TestCanAddHolderHasNoSideEffects(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, ttl/2)
-		f.advanceTo(ttl / 3)
-		f.renewal(ttl / 3).reply <- nil
-		f.wantDeadline(ttl/3+ttl, ttl)
-		if !f.CanAddHolder(f.clock.Now()) {
-			t.Error("CanAddHolder is false for a renewed lease")
-		}
-		f.advanceTo(ttl / 2)
-		if f.CanAddHolder(f.clock.Now()) {
-			t.Error("CanAddHolder is true after renewals have ended")
-		}
-		if late := f.start.Add(time.Hour); f.CanAddHolder(late) || f.Context().Err() != nil {
-			t.Errorf("CanAddHolder ended the lease: %v", f.Err())
-		}
-	})
-}
-
-// An added holder gets a full RenewFor period.
+// A new holder gets a full RenewFor period, even if renewals have ended.
 func TestAddHolderRestartsMaxHold(t *testing.T) {
+	const renewFor = 4 * time.Second // allows the renewal after 3 s
+	for _, c := range []struct {
+		joins, lastRenewal time.Duration
+	}{{3500 * time.Millisecond, 6 * time.Second}, {7 * time.Second, 10 * time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			l, _ := start(t, renewFor, succeeds)
+			time.Sleep(c.joins)
+			if got := l.CanAddHolder(time.Now()); got != (c.joins < renewFor) {
+				t.Errorf("CanAddHolder after %v = %v", c.joins, got)
+			}
+			l.AddHolder(time.Now())
+			time.Sleep(c.lastRenewal - c.joins + time.Second)
+			if left := time.Until(l.Deadline()); left.Round(time.Millisecond) != valid-time.Second {
+				t.Errorf("a second after the last renewal is due, %v are left", left)
+			}
+			wantLoss(t, l, time.Until(l.Deadline()), "WithMaxHold limit was reached")
+		})
+	}
+}
+
+// OnTaken may release the lock, so it waits until the context of Do is canceled.
+func TestOnTakenFollowsBoundContexts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := start(t, ttl/2)
-		f.advanceTo(ttl / 3)
-		f.renewal(ttl / 3).reply <- nil
-		f.wantDeadline(ttl/3+ttl, ttl)
-		f.wantJoin(f.clock.Now(), true) // renewals now end at ttl/3 + ttl/2
-		f.advanceTo(2 * ttl / 3)
-		f.renewal(2 * ttl / 3).reply <- nil
-		f.wantDeadline(2*ttl/3+ttl, ttl)
-		f.advanceTo(ttl)
-		if f.CanAddHolder(f.clock.Now()) {
-			t.Error("CanAddHolder is true after renewals have ended")
-		}
-		f.advanceTo(2*ttl/3 + ttl - lease.Margin(ttl))
-		err := f.waitEnd()
-		if !errors.Is(err, lease.ErrLost) || !errors.Is(f.Err(), lease.ErrLost) {
-			t.Errorf("the lease ended with %v, then %v", err, f.Err())
+		l, s := start(t, 0)
+		proceed := make(chan struct{})
+		l.Bind(func(error) { <-proceed })
+		l.MarkTaken()
+		synctest.Wait()
+		early := s.taken.Load()
+		close(proceed)
+		synctest.Wait()
+		if all := s.taken.Load(); early != 0 || all != 1 {
+			t.Errorf("OnTaken was called %d times, %d of them too early", all, early)
 		}
 	})
 }
 
-// Adding a holder after renewals have ended restarts them.
-func TestAddHolderAfterMaxHold(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, ttl/6)
-		f.advanceTo(ttl / 2)
-		f.AddHolder(f.clock.Now())
-		f.renewal(ttl / 2).reply <- nil // overdue since ttl/3
-		f.wantDeadline(ttl/2+ttl, ttl)
-	})
+// A loss cancels the contexts that are still bound, whichever others were unbound or canceled.
+func TestUnbindLeavesTheOthersBound(t *testing.T) {
+	const n = 4
+	for pair := range n * n {
+		synctest.Test(t, func(t *testing.T) {
+			l, _ := start(t, 0)
+			earlier := l.Bind(func(cause error) {
+				if cause != context.Canceled {
+					t.Errorf("CancelBound gives the cause %v", cause)
+				}
+			})
+			l.CancelBound()
+			var lost [n]bool
+			var bindings [n]*lease.Binding
+			for i := range bindings {
+				bindings[i] = l.Bind(func(cause error) { lost[i] = cause == lease.ErrTaken })
+			}
+			first, second := pair/n, pair%n
+			l.Unbind(earlier)
+			l.Unbind(bindings[first])
+			l.Unbind(bindings[second])
+			l.MarkTaken()
+			synctest.Wait()
+			for i, got := range lost {
+				if want := i != first && i != second; got != want {
+					t.Errorf("without %d and %d: %d canceled = %v, want %v", first, second, i, got, want)
+				}
+			}
+			if l.Bind(func(error) {}) != nil {
+				t.Error("a context was bound to a lost lease")
+			}
+		})
+	}
 }

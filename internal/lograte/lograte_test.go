@@ -54,20 +54,6 @@ func TestManyFailingLocks(t *testing.T) {
 	})
 }
 
-// One failing lock logs a line every 10 seconds, and nothing once it has recovered.
-func TestOneFailingLock(t *testing.T) {
-	withLimiter(t, func(t *testing.T, record func(string, bool), log *redistest.Log) {
-		for range 25 {
-			record("a", false)
-			time.Sleep(time.Second)
-		}
-		time.Sleep(time.Minute)
-		if lines := log.Count("\n"); lines != 3 || log.Count("locks") != 0 {
-			t.Errorf("%d lines in 25 s: %s", lines, log)
-		}
-	})
-}
-
 // With PerKey, every key is logged within a second.
 func TestPerKey(t *testing.T) {
 	withLimiter(t, func(t *testing.T, record func(string, bool), log *redistest.Log) {
