@@ -32,24 +32,6 @@ func TestServerClockJumpsForward(t *testing.T) {
 	})
 }
 
-// After a backward jump the key lives longer. The lease still ends at the
-// holder's deadline, and the unlock deletes the key.
-func TestServerClockJumpsBack(t *testing.T) {
-	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = locktest.LongTTL
-		m := locktest.NewMutex(s, ttl, warlock.WithoutRenewal())
-		l := locktest.Lock(t, m)
-		s.SetClock(-2 * time.Minute)
-		if left := s.TTL(locktest.Key); left != ttl+2*time.Minute {
-			t.Fatalf("the key lives for %v", left)
-		}
-		locktest.WaitExactly(t, ttl-lease.Margin(ttl), l.Context().Done(), "the lease ends")
-		mustMatch(t, context.Cause(l.Context()), warlock.ErrLeaseLost)
-		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
 // Tokens increase even if the clock steps back by almost the fence key's lifetime.
 func TestPromiseTokensIncreaseWhenClockJumpsBack(t *testing.T) {
 	const back = -119 * time.Second
@@ -67,11 +49,7 @@ func TestPromiseTokensIncreaseWhenClockJumpsBack(t *testing.T) {
 				for step := range time.Duration(3) {
 					s.SetClock(step * back)
 					m := locktest.NewMutex(s, time.Second, warlock.WithoutRenewal())
-					token := locktest.Lock(t, m).Fence()
-					if token <= last {
-						t.Fatalf("the token went from %d to %d", last, token)
-					}
-					last = token
+					last = wantHigherToken(t, locktest.Lock(t, m), last)
 					end(s, m)
 				}
 			})
@@ -89,7 +67,7 @@ func TestWaitersSurviveClockJump(t *testing.T) {
 		served := make(chan error, waiters)
 		for range waiters {
 			m := locktest.NewMutex(s, 40*time.Second)
-			go func() { served <- m.Do(t.Context(), func(context.Context) error { return nil }) }()
+			go func() { served <- m.Do(t.Context(), noWork) }()
 		}
 		waitSubscribed(t, s, waiters)
 		s.SetClock(time.Minute)

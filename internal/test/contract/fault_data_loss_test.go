@@ -47,9 +47,7 @@ func TestKeyDisappears(t *testing.T) {
 					t.Error("the key was created again")
 				}
 				s.Do("DEL", locktest.Key)
-				if next := locktest.Lock(t, locktest.NewMutex(s, ttl)); next.Fence() <= l.Fence() {
-					t.Errorf("the token went from %d to %d, want an increase", l.Fence(), next.Fence())
-				}
+				wantHigherToken(t, locktest.Lock(t, locktest.NewMutex(s, ttl)), l.Fence())
 				mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
 			})
 		})
@@ -58,7 +56,7 @@ func TestKeyDisappears(t *testing.T) {
 
 // A deletion sends no notification, so a waiter polls after 4 s, however long the TTL is.
 func TestWaiterNoticesDeletedKey(t *testing.T) {
-	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		locked := goCall(t.Context(), newLocker(s.Client(), locktest.LongTTL).LockContext)
 		waitSubscribed(t, s, 1)

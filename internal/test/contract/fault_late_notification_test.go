@@ -2,7 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -19,50 +18,36 @@ import (
 // A waiter got the lock by polling, and the grant notification arrives late: while
 // it holds the lock, during its unlock, or afterwards. It must release nothing.
 func TestLateGrantNotification(t *testing.T) {
-	for name, newLocker := range locktest.Lockers {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const hold = 20 * time.Second
-				client := s.Client()
-				keepSubscribed(t, s, client)
-				stop := newScriptPause(client)
-				f := newLocker(client, locktest.LongTTL, warlock.WithMinHold(hold))
-				stop.before.Store(true)
-				id := lockByPolling(t, s, f)
-				publishGrant(s, id, 1, 12345)
-				s.WaitIdle()
-				if !holds(s, f) {
-					t.Error("the holder has lost the lock")
-				}
-				if err := f.Lease().Extend(t.Context(), locktest.LongTTL); err != nil {
-					t.Errorf("the holder extends its lease: %v", err)
-				}
-				stop.armed.Store(true)
-				unlocked := locktest.Go(func() error { return f.UnlockContext(t.Context()) })
-				locktest.Wait(t, stop.reached, "the unlock is in flight")
-				publishGrant(s, id, 1, 12345)
-				s.WaitIdle()
-				close(stop.resume)
-				succeedsAtOnce(t, s, unlocked, "the unlock returns")
-				publishGrant(s, id, 1, 12345)
-				s.WaitIdle()
-				if left := s.TTL(locktest.Key); left != hold {
-					t.Errorf("the key expires in %v, want the minimum hold of %v", left, hold)
-				}
-			})
-		})
-	}
-}
-
-// lockByPolling locks f behind a plain SET lock, which sends no notification.
-func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Locker) (id string) {
-	t.Helper()
-	s.Do("SET", locktest.Key, "other", "PX", 1)
-	done := locktest.Go(func() error { return f.LockContext(t.Context()) })
-	if err := locktest.WaitExactly(t, 2*time.Millisecond, done, "it has the lock"); err != nil {
-		t.Fatal(err)
-	}
-	return f.Lease().ID()
+	const hold = 20 * time.Second
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		client := s.Client()
+		keepSubscribed(t, s, client)
+		stop := newScriptPause(client)
+		stop.before.Store(true)
+		f := newLocker(client, locktest.LongTTL, warlock.WithMinHold(hold))
+		s.Do("SET", locktest.Key, "other", "PX", 1) // its expiry sends no notification
+		succeedsBy(t, 2*time.Millisecond, goCall(t.Context(), f.LockContext))
+		id := f.Lease().ID()
+		notify := func() {
+			publishGrant(s, id, 1, 12345)
+			s.WaitIdle()
+		}
+		notify()
+		if !holds(s, f) {
+			t.Error("the holder has lost the lock")
+		}
+		mustMatch(t, f.Lease().Extend(t.Context(), locktest.LongTTL), nil)
+		stop.armed.Store(true)
+		unlock := locktest.Begin(t, f.UnlockContext)
+		locktest.Wait(t, stop.reached, "the unlock is in flight")
+		notify()
+		close(stop.resume)
+		unlock.Succeeds()
+		notify()
+		if left := s.TTL(locktest.Key); left != hold {
+			t.Errorf("the key expires in %v, want the minimum hold of %v", left, hold)
+		}
+	})
 }
 
 // A lease granted by notification counts from the waiter's last request.
@@ -71,9 +56,7 @@ func TestPromiseDeadlineCountsFromLastRequest(t *testing.T) {
 		m, waiter, _ := waitBehindForeignHolder(t, s)
 		want := time.Now().Add(locktest.LongTTL - lease.Margin(locktest.LongTTL))
 		time.Sleep(3 * time.Second) // it would poll after 4 s
-		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, foreignID); err != nil {
-			t.Fatal(err)
-		}
+		mustMatch(t, warlock.Release(t.Context(), s.Client(), locktest.Key, foreignID), nil)
 		waiter.Succeeds()
 		if got := m.Lease().Deadline(); !got.Equal(want) {
 			t.Errorf("the deadline is %v, want %v", got, want)
@@ -96,9 +79,7 @@ func TestStaleNotificationGrantsNothing(t *testing.T) {
 		}
 		s.Do("DEL", locktest.Key)
 		err := warlock.Release(t.Context(), s.Client(), locktest.Key, "unknown")
-		if !errors.Is(err, warlock.ErrNotHeld) {
-			t.Errorf("Release: %v, want ErrNotHeld", err)
-		}
+		mustMatch(t, err, warlock.ErrNotHeld)
 		waiter.Succeeds() // even a failed release hands off a free lock
 		locktest.Unlock(t, m)
 	})
@@ -127,17 +108,13 @@ func testLateNotification(
 	t *testing.T, s *redistest.Server, lock func(*redis.Client) (id string, unlock contextCall),
 ) {
 	client, worker := s.Client(), s.Client()
-	s.Do("SET", "another", "holder")
-	subscribed := locktest.Begin(t, warlock.NewMutex(client, "another", time.Minute).LockContext)
-	defer subscribed.Cancel()
+	keepSubscribed(t, s, client)
 	first := locktest.NewMutex(s, locktest.LongTTL)
 	first.Lock()
 	copies := make(chan *redis.Message, 1)
 	time.AfterFunc(time.Millisecond, func() { copies <- notificationOf(t, worker, first.Unlock) })
 	id, unlock := lock(client)
-	if err := warlock.Extend(t.Context(), worker, locktest.Key, id, time.Hour); err != nil {
-		t.Fatal(err)
-	}
+	mustMatch(t, warlock.Extend(t.Context(), worker, locktest.Key, id, time.Hour), nil)
 
 	time.Sleep(3 * acquireTTL)
 	grant := <-copies

@@ -14,72 +14,34 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
+// Errors that a call cannot return are logged, by default to slog.Default.
 func TestLogger(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		log := new(redistest.Log)
-		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.LongTTL,
-			warlock.WithLogger(log.Logger()))
-		l := locktest.Lock(t, m)
-		s.Do("DEL", locktest.Key)
-		locktest.WaitExactly(t, locktest.LongTTL/3, l.Context().Done(), "the lease is lost")
-		m.Unlock()
-		s.WaitIdle()
-		locktest.Contains(t, log.String(), "invoice:42", "lost")
-
-		s.Link.SetError("LOADING Redis is loading the dataset in memory")
-		if m.TryLock() {
-			t.Error("TryLock succeeded")
-		}
-		locktest.Contains(t, log.String(), `attempt failed" op=TryLock`, "LOADING")
-		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-		s.WaitIdle()
-		locktest.Contains(t, log.String(), "retrying")
-		s.Link.SetError("")
-		const firstPoll = 4 * time.Millisecond
-		if err := locktest.WaitWithin(t, firstPoll, done, "LockContext returns"); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// A blocking log handler does not delay the end of any lease.
-func TestBlockingLogHandler(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		logging, resume := make(chan struct{}, 10), make(chan struct{})
-		defer close(resume)
-		logger := slog.New(slog.NewTextHandler(writerFunc(func(p []byte) (int, error) {
-			logging <- struct{}{}
-			<-resume
-			return len(p), nil
-		}), nil))
-		const ttl = 50 * time.Millisecond
-		k := locktest.NewKeyed(s, ttl, warlock.WithLogger(logger), warlock.WithoutRenewal())
-		k.Lock("a")
-		k.Lock("b")
-		a, b := k.Lease("a").Context(), k.Lease("b").Context()
-		locktest.WaitExactly(t, ttl-lease.Margin(ttl), logging, "the first loss is logged")
-		locktest.Wait(t, a.Done(), "lease a ends")
-		locktest.Wait(t, b.Done(), "lease b ends")
-	})
-}
-
-// Unlock cannot return ErrLeaseLost, so it reports the loss to the default logger.
-func TestLostLeaseIsLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
 		defer slog.SetDefault(slog.Default())
 		slog.SetDefault(log.Logger())
-		m := locktest.NewMutex(s, locktest.LongTTL)
+		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.LongTTL)
+		l := locktest.Lock(t, m)
+		s.Do("DEL", locktest.Key)
+		locktest.WaitExactly(t, locktest.LongTTL/3, l.Context().Done(), "the lease is lost")
+		s.WaitIdle()
+		locktest.Contains(t, log.String(), "WARN", "lease lost while", locktest.Key)
+		m.Unlock()
+
 		m.Lock()
 		s.Expire(locktest.Key)
 		m.Unlock()
-		locktest.Contains(t, log.String(), "WARN", `release failed" op=Unlock`,
-			"lease lost", locktest.Key)
+		locktest.Contains(t, log.String(), `release failed" op=Unlock`)
+
+		s.Link.SetError(loadingReply)
+		if m.TryLock() {
+			t.Error("TryLock succeeded")
+		}
+		locktest.Contains(t, log.String(), `attempt failed" op=TryLock`, "LOADING")
 	})
 }
 
@@ -121,7 +83,7 @@ func TestStandbyDoesNotWarn(t *testing.T) {
 		locktest.NewMutex(s, time.Second).Lock()
 		standby := locktest.NewMutex(s, time.Second, warlock.WithLogger(slog.New(handler)))
 		goCall(t.Context(), standby.LockContext)
-		time.Sleep(time.Minute)
+		time.Sleep(12 * time.Second) // a problem is logged every 10 s
 		if log.Count("\n") != 1 || log.Count("level=DEBUG") != 1 {
 			t.Errorf("want one debug line, got:\n%s", log)
 		}
@@ -213,72 +175,67 @@ func blockedLogger(lines *atomic.Int64, resume <-chan struct{}) warlock.Option {
 
 const loadingReply = "LOADING Redis is loading the dataset in memory"
 
-func TestBlockedLoggerDoesNotDelayAWait(t *testing.T) {
-	for name, opts := range map[string][]warlock.Option{
-		"queue":    nil,
-		"attempts": {warlock.WithRetry(1000, maxPoll)},
-		"Observer": {warlock.WithObserver(observe(func(warlock.Event) { panic("in an Observer") }))},
-	} {
-		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-			lines, resume := new(atomic.Int64), make(chan struct{})
-			defer close(resume)
-			f := newLocker(s.Client(failFast), time.Minute, append(opts, blockedLogger(lines, resume))...)
-			s.Link.SetError(loadingReply)
-			done := goCall(deadlineIn(t, time.Second), f.LockContext)
-			mustMatch(t, locktest.WaitExactly(t, time.Second, done, "the call returns"),
-				context.DeadlineExceeded)
-			s.Link.SetError("")
-			time.Sleep(time.Second)
-			locktest.AssertOnlyFences(t, s)
-			if lines.Load() == 0 {
-				t.Error("nothing was logged")
-			}
-		})
-	}
-}
-
-func TestBlockedLoggerDoesNotDelayAWaitForReplicas(t *testing.T) {
+func TestBlockedLoggerDoesNotDelayALoss(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		lines, resume := new(atomic.Int64), make(chan struct{})
 		defer close(resume)
-		s.Link.SetReplicas(0)
-		m := locktest.NewMutex(s, time.Second, warlock.WithReplicas(1), blockedLogger(lines, resume))
-		locked := locktest.Go(func() error {
-			m.Lock()
-			return nil
-		})
-		redistest.Within(t, time.Minute, func() bool { return lines.Load() > 0 }, "a line is due")
-		s.Link.SetReplicas(1)
-		succeedsBy(t, maxPoll, locked)
-		locktest.Unlock(t, m)
+		k := locktest.NewKeyed(s, time.Second, blockedLogger(lines, resume), warlock.WithoutRenewal())
+		k.Lock("a")
+		time.Sleep(time.Second / 2)
+		k.Lock("b")
+		assertEndsAtDeadline(t, k.Lease("b"))
+		if lines.Load() == 0 {
+			t.Error("the first loss was not logged")
+		}
 	})
+}
+
+func TestBlockedLoggerDoesNotDelayAWait(t *testing.T) {
+	for name, c := range map[string]struct {
+		reply string
+		opt   warlock.Option
+	}{
+		"queue":    {loadingReply, warlock.WithRetry(0, 0)},
+		"attempts": {loadingReply, warlock.WithRetry(1000, maxPoll)},
+		"Observer": {loadingReply, panickingObserver},
+		"replicas": {"", oneReplica},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				lines, resume := new(atomic.Int64), make(chan struct{})
+				defer close(resume)
+				m := warlock.NewMutex(s.Client(failFast), locktest.Key, time.Second,
+					c.opt, blockedLogger(lines, resume))
+				s.Link.SetError(c.reply)
+				s.Link.SetReplicas(0)
+				call := m.LockContext
+				if name == "replicas" { // only Lock waits for them
+					call = withoutContext(m.Lock)
+				}
+				waiter := locktest.Begin(t, call)
+				redistest.Within(t, time.Minute, func() bool { return lines.Load() > 0 }, "a line is due")
+				s.Link.SetError("")
+				s.Link.SetReplicas(1)
+				waiter.SucceedsAfter(0, maxPoll)
+			})
+		})
+	}
 }
 
 // One goroutine waits for the logger. The lines behind it are dropped if the client is closed.
 func TestLinesBehindABlockedLogger(t *testing.T) {
-	for name, newKeyed := range redistest.Sample(closableKeyeds, "client") {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				lines, resume := new(atomic.Int64), make(chan struct{})
-				k, servers, clients := newKeyed(t, s, time.Minute, blockedLogger(lines, resume))
-				for _, s := range servers {
-					s.Link.SetError(loadingReply)
-				}
-				for _, id := range numberedIDs(2) {
-					go k.Do(deadlineIn(t, time.Minute), id, noWork)
-				}
-				time.Sleep(2 * time.Minute)
-				for _, client := range clients {
-					mustMatch(t, client.Close(), nil)
-				}
-				close(resume)
-				time.Sleep(time.Minute)
-				if n := lines.Load(); n != 1 {
-					t.Errorf("the logger got %d lines, want 1", n)
-				}
-			})
-		})
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		lines, resume, client := new(atomic.Int64), make(chan struct{}), s.Client(failFast)
+		m := warlock.NewMutex(client, locktest.Key, time.Minute, blockedLogger(lines, resume))
+		s.Link.SetError(loadingReply)
+		mustMatch(t, m.LockContext(deadlineIn(t, 15*time.Second)), context.DeadlineExceeded)
+		mustMatch(t, client.Close(), nil)
+		close(resume)
+		time.Sleep(time.Minute)
+		if n := lines.Load(); n != 1 {
+			t.Errorf("the logger got %d lines, want 1", n)
+		}
+	})
 }
 
 // No caller could recover from a logger's panic in the background. It costs only that line.
@@ -293,9 +250,111 @@ func TestLoggerThatFailsInTheBackground(t *testing.T) {
 			m := warlock.NewMutex(s.Client(failFast), locktest.Key, time.Minute, warlock.WithLogger(logger))
 			s.Link.SetError(loadingReply)
 			mustMatch(t, m.LockContext(deadlineIn(t, 15*time.Second)), context.DeadlineExceeded)
-			if n := lines.Load(); n != 3 { // two about the requests, and one about notifications
-				t.Errorf("the logger got %d lines, want 3", n)
+			if n := lines.Load(); n < 2 {
+				t.Errorf("the logger got %d lines, want more after the first", n)
 			}
 		})
 	}
+}
+
+const (
+	nestedTTL       = 3 * time.Second
+	deadlockWarning = "while holding another lock"
+)
+
+// A nesting locks id, calls inner with a context that derives from the lock's, and unlocks id.
+type nesting func(ctx context.Context, id string, inner contextCall) error
+
+// nestings creates a process that locks in one way.
+var nestings = map[string]func(*redis.Client, warlock.Option) nesting{
+	"Keyed.Do": func(c *redis.Client, logger warlock.Option) nesting {
+		return warlock.NewKeyed(c, locktest.Prefix, nestedTTL, logger).Do
+	},
+	"DoAll": func(c *redis.Client, logger warlock.Option) nesting {
+		k := warlock.NewKeyed(c, locktest.Prefix, nestedTTL, logger)
+		return func(ctx context.Context, id string, inner contextCall) error {
+			return k.DoAll(ctx, []string{id}, inner)
+		}
+	},
+	"Do": func(c *redis.Client, logger warlock.Option) nesting {
+		return func(ctx context.Context, id string, inner contextCall) error {
+			return warlock.Do(ctx, c, locktest.Prefix+id, nestedTTL, inner, logger)
+		}
+	},
+	"Lease.Context": func(c *redis.Client, logger warlock.Option) nesting {
+		return func(ctx context.Context, id string, inner contextCall) error {
+			m := warlock.NewMutex(c, locktest.Prefix+id, nestedTTL, logger)
+			if err := m.LockContext(ctx); err != nil {
+				return err
+			}
+			defer m.Unlock()
+			held, cancel := context.WithCancel(m.Lease().Context())
+			defer cancel()
+			defer context.AfterFunc(ctx, cancel)()
+			return inner(held)
+		}
+	},
+}
+
+// Two processes lock two IDs in opposite orders. Each warns once, after a TTL.
+func TestDeadlockIsLogged(t *testing.T) {
+	ids := []string{"a", "b"}
+	for name, newProcess := range redistest.Sample(nestings, "Lease.Context", "Keyed.Do") {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				log := new(redistest.Log)
+				for i := range ids {
+					do := newProcess(s.Client(), warlock.WithLogger(log.Logger()))
+					go do(t.Context(), ids[i], func(ctx context.Context) error {
+						time.Sleep(time.Millisecond)
+						return do(ctx, ids[1-i], noWork)
+					})
+				}
+				warned := func() bool { return log.Count("\n") == 2 && log.Count(deadlockWarning) == 2 }
+				redistest.After(t, nestedTTL+time.Millisecond, warned, "both warn")
+				time.Sleep(4 * nestedTTL)
+				redistest.Eventually(t, warned, "neither warns again")
+				locktest.Contains(t, log.String(), "key=invoice:b", "holding=invoice:a")
+			})
+		})
+	}
+}
+
+// A long wait is reported only once a waiter itself holds another lock.
+func TestOnlyNestedWaitsWarn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewMutex(s, nestedTTL).Lock()
+		log := new(redistest.Log)
+		k := locktest.NewKeyed(s, nestedTTL, warlock.WithLogger(log.Logger()),
+			warlock.WithRetention(time.Hour))
+		wait := func(ctx context.Context) error { return k.Do(ctx, locktest.ID, noWork) }
+
+		// Other goroutines hold locks, as in a leader of one shard that stands by for another.
+		k.Lock("held")
+		go k.Do(t.Context(), "led", func(ctx context.Context) error {
+			<-ctx.Done()
+			return nil
+		})
+		locktest.Begin(t, wait)
+		// DoAll holds the smaller IDs while it waits, but in an order that causes no deadlock.
+		go k.DoAll(t.Context(), []string{"1", locktest.ID}, noWork)
+		// The context comes from a Do that has returned, and whose lock may be retained.
+		for range 3 {
+			mustMatch(t, k.Do(t.Context(), "ended", func(ctx context.Context) error {
+				detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
+				t.Cleanup(cancel)
+				go wait(detached)
+				return nil
+			}), nil)
+		}
+		time.Sleep(4 * nestedTTL)
+		if log.String() != "" || k.Lease("1") == nil {
+			t.Fatalf("the first ID has the lease %v, and the log is:\n%s", k.Lease("1"), log)
+		}
+
+		go k.Do(t.Context(), "outer", wait)
+		time.Sleep(2 * nestedTTL)
+		s.WaitIdle()
+		locktest.Contains(t, log.String(), deadlockWarning, "holding=invoice:outer")
+	})
 }

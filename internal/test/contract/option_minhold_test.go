@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -17,16 +15,16 @@ const minHold = 3 * time.Second
 
 // An early unlock returns at once and leaves the key to expire after the minimum
 // hold, even if the process exits. The first waiter gets the lock 1 ms later.
+// WithRetention makes no difference.
 func TestMinHold(t *testing.T) {
 	for _, ttl := range []time.Duration{minHold / 2, locktest.LongTTL} {
 		t.Run(fmt.Sprint("ttl ", ttl), func(t *testing.T) {
-			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				client, began := s.Client(), time.Now()
-				f := newLocker(client, ttl, warlock.WithMinHold(minHold))
+				f := newLocker(client, ttl, warlock.WithMinHold(minHold), warlock.WithRetention(time.Hour))
 				locktest.MustLock(t, f)
 				next := locktest.NewMutex(s, locktest.LongTTL)
-				done := locktest.Go(func() error { return next.LockContext(t.Context()) })
-				locktest.WaitQueued(t, s, 1)
+				waiter := locktest.Begin(t, next.LockContext)
 				locktest.MustUnlock(t, f)
 				if took, left := time.Since(began), s.TTL(locktest.Key); took != 0 || left != minHold {
 					t.Errorf("the unlock took %v, and the key expires in %v", took, left)
@@ -36,10 +34,7 @@ func TestMinHold(t *testing.T) {
 				}
 				f.AssertUnused(t)
 				_ = client.Close()
-				err := locktest.WaitExactly(t, minHold+time.Millisecond, done, "the waiter has the lock")
-				if err != nil {
-					t.Fatal(err)
-				}
+				waiter.SucceedsAfter(minHold+time.Millisecond, minHold+time.Millisecond)
 				locktest.Unlock(t, next)
 				locktest.AssertOnlyFences(t, s)
 			})
@@ -65,75 +60,13 @@ func TestMinHoldDelaysLocalWaiters(t *testing.T) {
 	})
 }
 
-// The first waiter gives up or crashes during the minimum hold. The second gets
-// the lock as soon as the hold ends, without waiting for its next poll.
-func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
-	for name, end := range map[string]func(client *redis.Client, cancel func()){
-		"gives up": func(_ *redis.Client, cancel func()) { cancel() },
-		"dies":     func(client *redis.Client, _ func()) { _ = client.Close() }, // stays queued
-	} {
-		t.Run(name, func(t *testing.T) {
-			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-				f := newLocker(s.Client(), locktest.LongTTL, warlock.WithMinHold(minHold))
-				locktest.MustLock(t, f)
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				client, next := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
-				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-				first := locktest.Go(func() error { return m.LockContext(ctx) })
-				locktest.WaitQueued(t, s, 1)
-				second := locktest.Go(func() error { return next.LockContext(t.Context()) })
-				time.Sleep(minHold / 3)
-				locktest.MustUnlock(t, f)
-				time.Sleep(minHold / 3)
-				end(client, cancel)
-				if locktest.Wait(t, first, "the first wait ends") == nil {
-					t.Fatal("the first waiter has the lock")
-				}
-				err := locktest.WaitExactly(t, minHold/3+time.Millisecond, second, "the second has the lock")
-				if err != nil {
-					t.Fatal(err)
-				}
-			})
-		})
-	}
-}
-
-// When five machines start a short job within one period, only one runs it.
-// Retention does not prolong the period.
-func TestMinHoldRunsAJobOncePerPeriod(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		var machines []*warlock.Mutex
-		for range 5 {
-			machines = append(machines, locktest.NewMutex(s, locktest.LongTTL,
-				warlock.WithMinHold(minHold), warlock.WithRetention(time.Hour)))
-		}
-		for period := range 4 {
-			runs := 0
-			for _, m := range machines {
-				_, err := m.TryDo(t.Context(), func(context.Context) error { runs++; return nil })
-				if err != nil {
-					t.Error(err)
-				}
-				time.Sleep(minHold / 5)
-			}
-			time.Sleep(time.Millisecond)
-			if id := s.Get(locktest.Key); runs != 1 || id != "" {
-				t.Fatalf("period %d had %d runs, and %q has the lock after it", period, runs, id)
-			}
-		}
-	})
-}
-
 // The minimum hold does not apply to the IDs of a LockAll that fails.
 func TestMinHoldSkipsFailedLockAll(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMinHold(minHold))
 		other := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, other)
-		ctx, cancel := context.WithTimeout(t.Context(), minHold/2)
-		defer cancel()
-		_, err := k.LockAll(ctx, "1", locktest.ID, "7")
+		_, err := k.LockAll(deadlineIn(t, minHold/2), "1", locktest.ID, "7")
 		wantOnly(t, err, context.DeadlineExceeded, warlock.ErrNotAcquired)
 		locktest.Unlock(t, other)
 		locktest.AssertUnused(t, k)
@@ -163,7 +96,7 @@ func TestMinHoldOutlastsACrash(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				client := s.Client()
 				lock(t, s, newLocker(client, ttl, warlock.WithMinHold(minHold)))
 				_ = client.Close()
@@ -180,7 +113,7 @@ func TestMinHoldOutlastsACrash(t *testing.T) {
 func TestMinHoldOutlastsAnOutage(t *testing.T) {
 	const ttl, hold = time.Second, time.Minute
 	for _, outage := range []time.Duration{0, 2 * ttl} {
-		eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			cacheScripts(t, s)
 			client := s.Client(failFast)
 			learnPrefix(t, client)

@@ -1,7 +1,6 @@
 package contract_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -37,53 +36,35 @@ func TestDefaultOwner(t *testing.T) {
 	})
 }
 
-// Special characters in an owner break neither Inspect nor notifications.
-func TestOwnerWithSpecialCharacters(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for _, owner := range []string{
-			"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",
-		} {
-			holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner(owner))
-			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner(owner))
-			locktest.Lock(t, holder)
-			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-			s.WaitIdle()
-			got := locktest.Inspect(t, s.Admin, locktest.Key)
-			if len(got.Waiting) != 1 || got.Waiting[0].Owner != owner || got.Holders[0].Owner != owner {
-				t.Errorf("%q: Inspect says %+v", owner, got)
-			}
-			locktest.Unlock(t, holder)
-			succeedsAtOnce(t, s, done, owner+" has the lock")
-			locktest.Unlock(t, m)
-			locktest.AssertOnlyFences(t, s)
-		}
-	})
-}
-
 // Any owner is reported as it was given, and gets its turn by notification.
 func TestAnyOwner(t *testing.T) {
-	for _, owner := range []string{
-		"José", "10-42-7-113.payments-api-headless.production-europe.svc.cluster.local:8443",
-		"a\nb\x1b[2J", "\xff\x00", "100%of3", "%zz", strings.Repeat("é ", 85),
-	} {
-		inEachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-			holder := locktest.NewMutex(s, time.Minute)
-			holder.Lock()
-			var l *warlock.Lock
-			acquired := goCall(t.Context(), func(ctx context.Context) (err error) {
-				l, err = warlock.Acquire(ctx, s.Client(), locktest.Key, time.Minute,
-					append(mode, warlock.WithOwner(owner))...)
-				return err
-			})
-			waitSubscribed(t, s, 1)
-			holder.Unlock()
-			succeedsBy(t, 0, acquired)
-			_, err := warlock.TryAcquire(t.Context(), s.Client(), locktest.Key, time.Minute)
+	lockers := redistest.Sample(lockersAndPermit(), "Semaphore")
+	eachLockerIn(t, lockers, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		client, other := s.Client(), locktest.NewMutex(s, time.Minute)
+		for _, owner := range []string{
+			"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",
+			"a\nb\x1b[2J", "\xff\x00", "100%of3", "%zz", strings.Repeat("é ", 85),
+		} {
+			f := newLocker(client, time.Minute, warlock.WithOwner(owner))
+			other.Lock()
+			waiter := locktest.Begin(t, f.LockContext)
+			got := locktest.Inspect(t, s.Admin, locktest.Key)
+			if len(got.Waiting) != 1 || got.Waiting[0].Owner != owner {
+				t.Errorf("%q: Inspect says %+v", owner, got)
+			}
+			other.Unlock()
+			waiter.Succeeds()
+			got = locktest.Inspect(t, s.Admin, locktest.Key)
+			if len(got.Holders) != 1 || got.Holders[0].Owner != owner {
+				t.Errorf("%q: Inspect says %+v", owner, got)
+			}
+			_, err := warlock.TryAcquire(t.Context(), client, locktest.Key, time.Minute)
 			var busy warlock.BusyError
 			if !errors.As(err, &busy) || busy.Owner != owner || strings.Contains(err.Error(), "\n") {
 				t.Errorf("for the owner %q, the error is %q and names %q", owner, err, busy.Owner)
 			}
-			mustMatch(t, l.Release(t.Context()), nil)
-		})
-	}
+			locktest.MustUnlock(t, f)
+		}
+		locktest.AssertOnlyFences(t, s)
+	})
 }

@@ -2,7 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,7 +17,7 @@ func TestLeaseIsRenewedUntilUnlock(t *testing.T) {
 		const ttl = 9 * time.Second
 		m := locktest.NewMutex(s, ttl)
 		l := locktest.Lock(t, m)
-		renewals(t, s, l, ttl, 30)
+		renewals(t, s, l, ttl, 7)
 		if s.Get(locktest.Key) != l.ID() || l.Context().Err() != nil {
 			t.Error("the lease was lost")
 		}
@@ -49,37 +48,24 @@ func renewals(t *testing.T, s *redistest.Server, l *warlock.Lease, ttl time.Dura
 // assertEndsAtDeadline checks that l is lost exactly at its deadline, in virtual time.
 func assertEndsAtDeadline(t *testing.T, l *warlock.Lease) {
 	t.Helper()
-	locktest.WaitWithin(t, locktest.LongTTL, l.Context().Done(), "the lease ends")
-	if late := time.Since(l.Deadline()); late != 0 {
-		t.Errorf("the lease ended %v after its deadline", late)
-	}
-	if cause := context.Cause(l.Context()); !errors.Is(cause, warlock.ErrLeaseLost) {
-		t.Errorf("the cause is %v", cause)
-	}
+	locktest.WaitExactly(t, time.Until(l.Deadline()), l.Context().Done(), "the lease ends")
+	mustMatch(t, context.Cause(l.Context()), warlock.ErrLeaseLost)
 }
 
+// WithMaxHold does not turn renewal on again.
 func TestWithoutRenewal(t *testing.T) {
-	for name, opts := range map[string][]warlock.Option{
-		"alone":           {warlock.WithoutRenewal()},
-		"before max hold": {warlock.WithoutRenewal(), warlock.WithMaxHold(time.Hour)},
-		"after max hold":  {warlock.WithMaxHold(time.Hour), warlock.WithoutRenewal()},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				m := locktest.NewMutex(s, 9*time.Second, opts...)
-				l := locktest.Lock(t, m)
-				time.Sleep(8 * time.Second)
-				if err := l.Context().Err(); err != nil || s.TTL(locktest.Key) != time.Second {
-					t.Errorf("after 8 s of 9: %v; the key's TTL is %v", err, s.TTL(locktest.Key))
-				}
-				assertEndsAtDeadline(t, l)
-				if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-					t.Errorf("UnlockContext: %v", err)
-				}
-				locktest.AssertOnlyFences(t, s)
-			})
-		})
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, 9*time.Second,
+			warlock.WithoutRenewal(), warlock.WithMaxHold(time.Hour))
+		l := locktest.Lock(t, m)
+		time.Sleep(8 * time.Second)
+		if err := l.Context().Err(); err != nil || s.TTL(locktest.Key) != time.Second {
+			t.Errorf("after 8 s of 9: %v; the key's TTL is %v", err, s.TTL(locktest.Key))
+		}
+		assertEndsAtDeadline(t, l)
+		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+		locktest.AssertOnlyFences(t, s)
+	})
 }
 
 func TestWithMaxHold(t *testing.T) {

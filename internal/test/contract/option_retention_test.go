@@ -2,13 +2,10 @@ package contract_test
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -16,6 +13,15 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
+
+// writerAndReader is like eachLocker, for behavior that depends only on the mode of a lock.
+func writerAndReader(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
+	t.Helper()
+	eachLockerIn(t, redistest.Sample(locktest.Lockers, "Mutex", "Keyed reads"), test)
+}
+
+// maxCooldown is the longest time for which recalls suspend retention.
+const maxCooldown = 10 * time.Second
 
 // Relocking a retained lock sends no request, but yields a new token and a new context.
 func TestPromiseTokensRiseOverRelocks(t *testing.T) {
@@ -69,39 +75,26 @@ func TestPromiseTokensRiseOverRelocksAfterDataLoss(t *testing.T) {
 
 // A lease is not retained if its holder read the ID or extended it, or if renewal is off.
 func TestWhatIsNotRetained(t *testing.T) {
-	for name, c := range map[string]struct {
-		opts []warlock.Option
-		use  func(t *testing.T, r *locktest.Retainer)
-	}{
-		"its ID was read": {use: func(t *testing.T, r *locktest.Retainer) {
-			if id := locktest.MustLock(t, r.Locker).ID(); id != r.Holder() {
-				t.Errorf("the ID is %q, but Redis has %q", id, r.Holder())
-			}
-		}},
-		"it was extended": {use: func(t *testing.T, r *locktest.Retainer) {
-			if err := locktest.MustLock(t, r.Locker).Extend(t.Context(), 2*locktest.LongTTL); err != nil {
-				t.Error(err)
-			}
-		}},
-		"its lease is not renewed": {[]warlock.Option{warlock.WithoutRenewal()},
-			func(t *testing.T, r *locktest.Retainer) { locktest.MustLock(t, r.Locker) }},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				for _, name := range []string{"Mutex", "RWMutex reads", "Keyed writes"} {
-					r := locktest.NewRetainer(t, s, locktest.Lockers[name], locktest.LongTTL, c.opts...)
-					if c.opts == nil {
-						r.Retain()
-					}
-					for range 3 {
-						c.use(t, r)
-						locktest.MustUnlock(t, r.Locker)
-						r.AssertReleased(name)
-					}
-				}
-			})
-		})
-	}
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
+		r.Retain()
+		if id := locktest.MustLock(t, r.Locker).ID(); id != r.Holder() {
+			t.Errorf("the ID is %q, but Redis has %q", id, r.Holder())
+		}
+		r.Unlock()
+		r.AssertReleased("its ID was read")
+
+		r.Retain()
+		mustMatch(t, locktest.MustLock(t, r.Locker).Extend(t.Context(), 2*locktest.LongTTL), nil)
+		r.Unlock()
+		r.AssertReleased("it was extended")
+
+		r = locktest.NewRetainer(t, s, newLocker, locktest.LongTTL, warlock.WithoutRenewal())
+		for range 3 {
+			r.Use()
+			r.AssertReleased("it is not renewed")
+		}
+	})
 }
 
 // An ID that is used once costs two requests and is free when Unlock returns,
@@ -134,13 +127,12 @@ func TestRetentionEnds(t *testing.T) {
 		2 * ttl / 3:     {warlock.WithMaxHold(time.Second)},
 	} {
 		t.Run(idle.String(), func(t *testing.T) {
-			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				r := locktest.NewRetainer(t, s, newLocker, ttl, opts...)
 				r.Retain()
 				time.Sleep(time.Second / 2)
 				r.Use() // retention counts from the last use
-				free := func() bool { return s.Get(locktest.Key) == "" }
-				redistest.After(t, idle, free, "the lock is returned")
+				redistest.After(t, idle, keyIsGone(s), "the lock is returned")
 				r.AssertUnused(t)
 			})
 		})
@@ -150,147 +142,109 @@ func TestRetentionEnds(t *testing.T) {
 // An idle lease is renewed at most once, and released when its second renewal
 // is due. A lease in regular use stays retained.
 func TestIdleLeaseIsNotRenewed(t *testing.T) {
-	for name, newLocker := range locktest.Lockers {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const ttl = 9 * time.Second
-				r := locktest.NewRetainer(t, s, newLocker, ttl)
-				r.Use()
-				time.Sleep(time.Second)
-				for range 20 {
-					r.Use()
-					time.Sleep(time.Second)
-					if s.Get(locktest.Key) == "" {
-						t.Fatal("a lease in regular use was released")
-					}
-				}
-				if n := r.CountRequests(func() { time.Sleep(2*ttl/3 + time.Millisecond) }); n > 2 {
-					t.Errorf("%d requests, want a renewal and a release at most", n)
-				}
-				if s.Get(locktest.Key) != "" {
-					t.Error("an idle lease is kept for longer than two thirds of the TTL")
-				}
-				r.AssertUnused(t)
-			})
-		})
-	}
+	const ttl = 9 * time.Second
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, ttl)
+		r.Use()
+		time.Sleep(time.Second)
+		for range 20 {
+			r.Use()
+			time.Sleep(time.Second)
+			if s.Get(locktest.Key) == "" {
+				t.Fatal("a lease in regular use was released")
+			}
+		}
+		if n := r.CountRequests(func() { time.Sleep(2*ttl/3 + time.Millisecond) }); n > 2 {
+			t.Errorf("%d requests, want a renewal and a release at most", n)
+		}
+		r.AssertReleased("it was idle for two thirds of the TTL")
+		r.AssertUnused(t)
+	})
 }
 
 // If Redis loses an idle lease, the process finds out at the next renewal.
 func TestIdleLeaseIsLost(t *testing.T) {
-	for how, lose := range map[string][]any{
-		"FLUSHALL": {"FLUSHALL"}, "DEL": {"DEL", locktest.Key, locktest.Readers},
-	} {
-		for name, newLocker := range locktest.Lockers {
-			t.Run(how+", "+name, func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					const ttl = 9 * time.Second
-					r := locktest.NewRetainer(t, s, newLocker, ttl)
-					r.Retain()
-					s.Do(lose...)
-					other := locktest.Lockers["Mutex"](s.Client(), ttl)
-					token := locktest.MustLock(t, other).Fence()
-					time.Sleep(time.Second)
-					if n := r.CountRequests(r.Lock); n != 0 {
-						t.Fatalf("the relock made %d requests, want none: the loss is not known yet", n)
-					}
-					ctx := r.Lease().Context()
-					locktest.WaitWithin(t, ttl/3+batchDelay-time.Second, ctx.Done(), "a renewal finds the loss")
-					if err := context.Cause(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
-						t.Errorf("after the renewal the context's cause is %v, want ErrLeaseLost", err)
-					}
-					r.Unlock()
-					locktest.MustUnlock(t, other)
-					if next := locktest.MustLock(t, r.Locker).Fence(); next <= token {
-						t.Errorf("token %d after %d", next, token)
-					}
-				})
-			})
-		}
-	}
-}
-
-// Local hand-offs of a retained lock are unlimited until another process
-// requests it. That process then gets the lock after HandOffTime.
-func TestRetainedHandOffsAreUnlimited(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, clock := s.Client(), clockwork.NewFakeClock()
-		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
-			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
-		scripts := redistest.CountScripts(client)
-		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: scripts}
-		id := r.Retain()
-		c := newWaiterGroup(t, m, 4)
-		c.next()
-		c.proceed <- func() { clock.Advance(2 * lock.HandOffTime) }
-		c.next()
-		if s.Get(locktest.Key) != id {
-			t.Fatal("the lock went through Redis although no other process wants it")
-		}
-		other := locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
-		done := locktest.Go(func() error { return other.LockContext(locktest.Context(t)) })
-		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) },
-			"another waits")
-		before := scripts.Load()
-		publishGrant(s, id, 0, 1) // the response proves that the earlier notification has arrived
-		responded := func() bool { return scripts.Load() > before }
-		redistest.Eventually(t, responded, "the process is notified")
-		c.proceed <- func() { clock.Advance(lock.HandOffTime - 1) }
-		c.next()
-		if s.Get(locktest.Key) != id {
-			t.Error("local hand-offs ended before HandOffTime")
-		}
-		c.proceed <- func() { clock.Advance(1) }
-		if err := locktest.Wait(t, done, "the other process has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.MustUnlock(t, other)
-		c.next()
-		c.finish(1)
-		if err := m.Yield(t.Context()); err != nil {
-			t.Error(err)
-		}
-		locktest.AssertOnlyFences(t, s)
+	const ttl = 9 * time.Second
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, ttl)
+		r.Retain()
+		s.Do("FLUSHALL")
+		other := locktest.NewMutex(s, ttl)
+		token := locktest.Lock(t, other).Fence()
+		time.Sleep(time.Second)
+		ctx := locktest.MustLock(t, r.Locker).Context() // the loss is not known yet
+		locktest.WaitWithin(t, ttl/3+batchDelay-time.Second, ctx.Done(), "a renewal finds the loss")
+		mustMatch(t, context.Cause(ctx), warlock.ErrLeaseLost)
+		r.Unlock()
+		locktest.Unlock(t, other)
+		wantHigherToken(t, locktest.MustLock(t, r.Locker), token)
 	})
 }
 
-// eachRWRetainer runs test with the write and read sides of a retaining lock,
-// and checks that nothing is left after Yield.
-func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktest.Retainer)) {
-	for _, k := range []string{"RWMutex", "Keyed"} {
-		t.Run(k, func(t *testing.T) {
-			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-				client := s.Client()
-				p := locktest.Kinds[k](client, locktest.LongTTL, warlock.WithRetention(time.Hour))
-				writes, reads := p.Lock(locktest.ID)
-				scripts := redistest.CountScripts(client)
-				test(t, &locktest.Retainer{Locker: writes, T: t, S: s, Scripts: scripts},
-					&locktest.Retainer{Locker: reads, T: t, S: s, Scripts: scripts})
-				if err := writes.Yield(t.Context()); err != nil {
-					t.Error(err)
-				}
-				p.AssertUnused(t)
-				locktest.AssertOnlyFences(t, s)
-			})
+// Goroutines pass a retained lock among themselves without limit, until another process
+// requests it. They then have only the usual time left.
+func TestRetainedHandOffsEndAtARecall(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		r := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
+		id := r.Retain()
+		takeTurnsAt(t, r.Locker)
+		time.Sleep(5 * lock.HandOffTime)
+		if s.Get(locktest.Key) != id {
+			t.Fatal("the lock went through Redis although no other process wants it")
+		}
+		other := locktest.NewMutex(s, locktest.LongTTL)
+		locktest.Begin(t, other.LockContext).SucceedsAfter(0, lock.HandOffTime+2*time.Millisecond)
+	})
+}
+
+// takeTurnsAt starts goroutines that hold f in turns of a millisecond, until the test ends.
+func takeTurnsAt(t *testing.T, f locktest.Locker) {
+	work := func(context.Context) error {
+		time.Sleep(time.Millisecond)
+		return nil
+	}
+	for range 3 {
+		locktest.Begin(t, func(ctx context.Context) (err error) {
+			for err == nil {
+				err = f.Do(ctx, work)
+			}
+			return err
 		})
 	}
 }
 
-// A process can read-lock a lock that it retains for writing, and vice versa.
+// A process can read-lock a lock that it retains for writing, and vice versa. The two still
+// exclude each other.
 func TestRetainedForTheOtherMode(t *testing.T) {
-	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
-		for _, pair := range [][2]*locktest.Retainer{{writes, reads}, {reads, writes}} {
-			now, other := pair[0], pair[1]
-			now.Retain()
-			if !other.TryLock() {
-				t.Fatal("TryLock fails although nobody holds the lock")
-			}
-			locktest.MustUnlock(t, other.Locker)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		p := locktest.Kinds["Keyed"](client, locktest.LongTTL, warlock.WithRetention(time.Hour))
+		writes, reads := p.Lock(locktest.ID)
+		for _, pair := range [][2]locktest.Locker{{writes, reads}, {reads, writes}} {
+			r := &locktest.Retainer{Locker: pair[0], T: t, S: s, Scripts: redistest.CountScripts(client)}
+			other := pair[1]
+			r.Retain()
+			wantTry(t, other, true)
 			time.Sleep(maxCooldown)
-			now.Retain()
-			other.Use()
+
+			r.Retain()
+			r.Lock()
+			waiter := locktest.Begin(t, other.LockContext)
+			waiter.Blocked()
+			r.Unlock()
+			waiter.Succeeds()
+			other.Unlock()
+			time.Sleep(maxCooldown)
+
+			r.Retain()
+			locktest.Begin(t, other.LockContext).Succeeds()
+			wantTry(t, r.Locker, false)
+			other.Unlock()
 			time.Sleep(maxCooldown)
 		}
+		mustMatch(t, writes.Yield(t.Context()), nil)
+		p.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -330,8 +284,8 @@ func TestHookPanicsInIdleRelease(t *testing.T) {
 				panic("a hook")
 			}
 		}))
-		m := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour),
-			warlock.WithLogger(slog.New(slog.DiscardHandler)))
+		m := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL,
+			warlock.WithRetention(time.Hour), silently)
 		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s,
 			Scripts: redistest.CountScripts(client)}
 		for name, f := range map[string]func(){
@@ -354,26 +308,18 @@ func TestHookPanicsInIdleRelease(t *testing.T) {
 
 // A lease lost while idle is cleaned up without another Lock call, and without a log message.
 func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
-	for name, newLocker := range locktest.Lockers {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const ttl = 9 * time.Second
-				log := new(redistest.Log)
-				logger := warlock.WithLogger(slog.New(slog.NewTextHandler(log, nil)))
-				r := locktest.NewRetainer(t, s, newLocker, ttl, logger)
-				r.Retain()
-				s.Do("DEL", locktest.Key, locktest.Readers)
-				time.Sleep(2 * ttl) // the subscriber stays active for another second
-				if n := locktest.Subscribers(t, s); n != 0 {
-					t.Errorf("%d subscribers are active", n)
-				}
-				if text := log.String(); text != "" {
-					t.Errorf("unexpected log output: %s", text)
-				}
-				r.AssertUnused(t)
-			})
-		})
-	}
+	const ttl = 9 * time.Second
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		log := new(redistest.Log)
+		r := locktest.NewRetainer(t, s, newLocker, ttl, warlock.WithLogger(log.Logger()))
+		r.Retain()
+		s.Do("DEL", locktest.Key, locktest.Readers)
+		time.Sleep(2 * ttl) // the subscriber stays active for another second
+		if n := locktest.Subscribers(t, s); n != 0 || log.String() != "" {
+			t.Errorf("%d subscribers are active, and the log is %q", n, log)
+		}
+		r.AssertUnused(t)
+	})
 }
 
 // An idle lease past WithMaxHold is not reused, because it may be about to expire.

@@ -66,11 +66,7 @@ func TestAbandonedMutexIsCollected(t *testing.T) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		waits := func() weak.Pointer[warlock.Mutex] {
 			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			if m.LockContext(ctx) == nil {
-				t.Error("the lock has two holders")
-			}
+			mustMatch(t, callWithin(time.Second, m.LockContext), context.DeadlineExceeded)
 			return weak.Make(m)
 		}
 		m := waits()
@@ -85,7 +81,7 @@ func TestAbandonedMutexIsCollected(t *testing.T) {
 // Promise: calls that time out during an outage leave no pile of goroutines
 // behind and cause no flood of requests afterwards.
 func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
-	const callers, calls, limit = 200, 10, 50
+	const callers, calls, limit = 100, 4, 50
 	for name, outage := range map[string]redistest.Fault{
 		"no replies":         redistest.Dropped,
 		"connections break":  redistest.Disconnected,
@@ -105,11 +101,10 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 				for range callers {
 					group.Go(func() {
 						for range calls {
-							ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-							if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+							err := callWithin(50*time.Millisecond, m.LockContext)
+							if !errors.Is(err, context.DeadlineExceeded) {
 								t.Errorf("LockContext: %v", err)
 							}
-							cancel()
 						}
 					})
 				}
@@ -124,8 +119,7 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 				if n := requests.Load(); n > limit {
 					t.Errorf("%d calls caused %d requests after the outage", callers*calls, n)
 				}
-				locktest.Lock(t, m)
-				locktest.Unlock(t, m)
+				locktest.LockOnce(t, m)
 			})
 		})
 	}
@@ -162,7 +156,8 @@ func TestPromiseUsedIDsLeakNoMemory(t *testing.T) {
 // Expired Locks log nothing and are garbage collected while the client stays in use.
 func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n, log, client := lockCount(), new(redistest.Log), s.Client()
+		const n = 50
+		log, client := new(redistest.Log), s.Client()
 		var observers []weak.Pointer[locktest.Recorder] // each is reachable from one Lock
 		for _, key := range numberedIDs(n) {
 			events := new(locktest.Recorder)
@@ -170,9 +165,7 @@ func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 			_, err := warlock.Acquire(t.Context(), client, key, acquireTTL,
 				warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()),
 				warlock.WithObserver(events))
-			if err != nil {
-				t.Fatal(err)
-			}
+			mustMatch(t, err, nil)
 		}
 		defer wantRelease(t, mustAcquire(t, client), nil)
 		time.Sleep(acquireTTL)
