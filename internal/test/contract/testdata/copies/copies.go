@@ -1,4 +1,4 @@
-// Package copies misuses a Mutex, an RWMutex and a Keyed: go vet is to say so.
+// Package copies copies a Mutex, an RWMutex and a Keyed, which go vet must report.
 package copies
 
 import "github.com/warlock-go/warlock"
