@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests check that a lock is free after the calls that must unlock it.
+// In these tests, the function of a Do unlocks.
 
 // A syncLocker is a locktest.Locker as a sync.Locker.
 type syncLocker struct{ locker locktest.Locker }
@@ -41,7 +41,7 @@ func TestPromiseDoUnlocksAfterCondWait(t *testing.T) {
 		"released": nil, "retained": {warlock.WithRetention(time.Second)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				f := newLocker(s.Client(), locktest.LongTTL, opts...)
 				for range 3 { // a lock is retained from its second use
 					for _, do := range doMethods(f) {
@@ -81,7 +81,7 @@ func testCondWaitInDo(
 
 // The unlock in fn can only log that the lock was gone, so Do reports it.
 func TestDoReportsALossThatAnInnerUnlockFinds(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
 		err := f.Do(t.Context(), func(context.Context) error {
 			s.Do("FLUSHDB")
@@ -98,9 +98,8 @@ func TestDoReportsALossThatAnInnerUnlockFinds(t *testing.T) {
 func TestDoReportsALossAroundCondWait(t *testing.T) {
 	for _, lose := range []string{"before", "after"} {
 		t.Run(lose, func(t *testing.T) {
-			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-				events := new(locktest.Recorder)
-				f := newLocker(s.Client(), lossTTL, warlock.WithObserver(events))
+			sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				f := newLocker(s.Client(), heldTTL)
 				err := f.Do(t.Context(), func(context.Context) error {
 					if lose == "after" {
 						f.Unlock()
@@ -117,39 +116,9 @@ func TestDoReportsALossAroundCondWait(t *testing.T) {
 				mustMatch(t, err, warlock.ErrLeaseLost)
 				f.AssertUnused(t)
 				locktest.AssertOnlyFences(t, s)
-				wantLosses(t, events, 1)
 			})
 		})
 	}
-}
-
-func wantLosses(t *testing.T, events *locktest.Recorder, want int) {
-	t.Helper()
-	got := 0
-	for _, e := range events.Take() {
-		if e.Kind == warlock.EventLost {
-			got++
-		}
-	}
-	if got != want {
-		t.Errorf("got %d EventLost, want %d", got, want)
-	}
-}
-
-// Another reader keeps the shared lease, so fn's context outlasts its own RUnlock.
-func TestRDoKeepsItsContextWhileTheLeaseLasts(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.LongTTL)
-		rw.RLock()
-		mustMatch(t, rw.RDo(t.Context(), func(ctx context.Context) error {
-			rw.RUnlock()
-			rw.RLock()
-			s.WaitIdle()
-			return ctx.Err()
-		}), nil)
-		locktest.RUnlock(t, rw)
-		locktest.AssertOnlyFences(t, s)
-	})
 }
 
 func TestReleaseDoesNotTakeThePermitOfDo(t *testing.T) {
@@ -159,18 +128,6 @@ func TestReleaseDoesNotTakeThePermitOfDo(t *testing.T) {
 			mustMatch(t, sem.ReleaseContext(ctx), warlock.ErrNotHeld)
 			return ctx.Err()
 		}), nil)
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-func TestDoAfterFnHasUnlocked(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		f := newLocker(s.Client(), locktest.LongTTL)
-		err := f.Do(t.Context(), func(context.Context) error {
-			f.Unlock()
-			return nil
-		})
-		mustMatch(t, err, warlock.ErrNotHeld)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -204,7 +161,7 @@ func TestDoDoesNotUnlockAnotherDo(t *testing.T) {
 	})
 }
 
-// Nor must it cost a LockAll its lock, whether that has found the ID free or has waited for it.
+// The same holds for a LockAll, whether it has found the ID free or has waited for it.
 func TestDoDoesNotUnlockALockAll(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL)

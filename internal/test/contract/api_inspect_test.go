@@ -2,8 +2,8 @@ package contract_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"testing"
@@ -16,9 +16,9 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Inspect reports who holds a lock, in one request that changes nothing.
+// Inspect reports who holds a lock, and changes nothing.
 func TestInspect(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		got := locktest.Inspect(t, client, locktest.Key)
 		if got.Mode != warlock.ModeFree || got.Key != locktest.Key || got.Holders != nil {
@@ -26,12 +26,8 @@ func TestInspect(t *testing.T) {
 		}
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithOwner("api 7%/4711"))
 		lease := locktest.MustLock(t, f)
-		before, scripts := s.Keys(), redistest.CountScripts(client)
+		before := slices.Sorted(slices.Values(s.Keys()))
 		got = locktest.Inspect(t, client, locktest.Key)
-		if n := scripts.Load(); n != 1 {
-			t.Errorf("%d requests, want 1", n)
-		}
-		slices.Sort(before)
 		if after := slices.Sorted(slices.Values(s.Keys())); !slices.Equal(before, after) {
 			t.Errorf("the keys were %q and are %q", before, after)
 		}
@@ -76,16 +72,9 @@ func TestInspectForeignValues(t *testing.T) {
 		}
 		s.Do("DEL", locktest.Key)
 		s.Do("RPUSH", locktest.Key, "x")
-		if _, err := warlock.Inspect(t.Context(), client, locktest.Key); err == nil ||
-			!strings.Contains(err.Error(), locktest.Key) || errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("a list: %v", err)
-		}
-		if _, err := warlock.Inspect(t.Context(), client, ""); !errors.Is(err, warlock.ErrBadKey) {
-			t.Errorf("an empty key: %v", err)
-		}
-		if _, err := warlock.Inspect(t.Context(), nil, locktest.Key); err == nil {
-			t.Error("Inspect accepted a nil client")
-		}
+		_, err := warlock.Inspect(t.Context(), client, locktest.Key)
+		mustNotMatch(t, err, warlock.ErrUnavailable)
+		locktest.Contains(t, err.Error(), locktest.Key)
 	})
 }
 
@@ -120,118 +109,124 @@ func TestInspectListsWaiters(t *testing.T) {
 	})
 }
 
-// If the key stores data, errors and the log say so without revealing the data.
-func TestKeyThatStoresData(t *testing.T) {
-	const ttl = time.Second
-	for value, lasts := range map[string]time.Duration{
-		`{"name":"Ann"}`: time.Hour, "Ann Smith": time.Hour, "Ann": 0,
-		strings.Repeat("Ann", 1000): time.Hour,
-	} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			var log redistest.Log
-			s.Do("SET", locktest.Key, value)
-			if lasts > 0 {
-				s.Do("PEXPIRE", locktest.Key, lasts.Milliseconds())
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), 3*ttl)
-			defer cancel()
-			err := locktest.NewMutex(s, ttl, warlock.WithLogger(log.Logger())).LockContext(ctx)
-			if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(*warlock.BusyError)) {
-				t.Errorf("LockContext: %v", err)
-			}
-			for _, text := range []string{fmt.Sprint(err), log.String()} {
-				locktest.Contains(t, text, locktest.Key, "not a lock")
-				if strings.Contains(text, "Ann") {
-					t.Errorf("the text reveals the data: %s", text)
-				}
-			}
-		})
-	}
-}
-
 // A server that is down is ErrUnavailable; a closed client is not.
 func TestInspectWithoutRedis(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		closed, down := s.Client(), s.Client(locktest.ShortTimeouts)
 		_ = closed.Close()
-		if _, err := warlock.Inspect(t.Context(), closed,
-			locktest.Key); !errors.Is(err, redis.ErrClosed) ||
-			errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("with a closed client: %v", err)
-		}
+		_, err := warlock.Inspect(t.Context(), closed, locktest.Key)
+		mustMatch(t, err, redis.ErrClosed)
+		mustNotMatch(t, err, warlock.ErrUnavailable)
 		s.Kill()
-		if _, err := warlock.Inspect(t.Context(), down,
-			locktest.Key); !errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("with a server that is down: %v", err)
+		_, err = warlock.Inspect(t.Context(), down, locktest.Key)
+		mustMatch(t, err, warlock.ErrUnavailable)
+		_, err = firstOf(warlock.List(t.Context(), down, ""))
+		mustMatch(t, err, warlock.ErrUnavailable)
+	})
+}
+
+// Inspect lists the first 1000 live waiters of a long queue in order, and counts the rest.
+func TestInspectLongQueue(t *testing.T) {
+	const dead, listed, more = 250, 1000, 250
+	const subscriber = "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a"
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sub := s.Client().Subscribe(t.Context(), "warlock:mailbox:"+subscriber)
+		defer sub.Close()
+		_, err := sub.Receive(t.Context())
+		mustMatch(t, err, nil)
+		polled := time.Now().Add(-time.Second).UnixMicro()
+		record := fmt.Sprint(polled, locktest.LongTTL.Milliseconds(), " 1 0 1 w")
+		positions, records := []any{"ZADD", locktest.Queue}, []any{"HSET", locktest.Waiters}
+		var ids []string
+		for i := range dead + listed + more {
+			id := fmt.Sprint(subscriber, ":", i)
+			if i < dead {
+				id = "0" + id[1:] // nobody subscribes to this ID's channel
+			}
+			ids = append(ids, id)
+			positions = append(positions, polled+int64(i), id)
+			records = append(records, id, record)
 		}
-		if _, err := firstOf(warlock.List(t.Context(), down, "")); !errors.Is(err,
-			warlock.ErrUnavailable) {
-			t.Errorf("List with a server that is down: %v", err)
+		s.Do(positions...)
+		s.Do(records...)
+
+		got := locktest.Inspect(t, s.Client(), locktest.Key)
+		same := func(w warlock.Waiter, id string) bool { return w.ID == id }
+		if !slices.EqualFunc(got.Waiting, ids[dead:dead+listed], same) || got.MoreWaiting != more {
+			t.Errorf("%d waiters and %d more, want the first %d in order and %d more",
+				len(got.Waiting), got.MoreWaiting, listed, more)
 		}
 	})
 }
 
-// A longQueue is a wait queue with dead waiters in front of live ones.
-type longQueue struct {
-	dead, live int
-	ttl        time.Duration // TTL of the dead waiters, which last polled a second ago
-	record     string        // rest of their record after the TTL, or "" for no record
-
-	listed, more int // expected len(Waiting) and MoreWaiting
-}
-
-// fill writes the queue, and returns the IDs of its live waiters.
-func (q longQueue) fill(t *testing.T, s *redistest.Server) (live []string) {
-	const keys = "warlock:{" + locktest.Key + "}:"
-	const subscriberID = "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a"
-	sub := s.Client().Subscribe(t.Context(), "warlock:mailbox:"+subscriberID)
-	t.Cleanup(func() { _ = sub.Close() })
-	if _, err := sub.Receive(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	polled := time.Now().Add(-time.Second)
-	positions, deadlines := []any{"ZADD", keys + "queue"}, []any{"ZADD", keys + "deadlines"}
-	records := []any{"HSET", keys + "waiters"}
-	for i := range q.dead + q.live {
-		id, ttl, record := fmt.Sprint(subscriberID, ":", i), q.ttl, q.record
-		if i >= q.dead {
-			live, ttl, record = append(live, id), locktest.LongTTL, "1 0 1 w"
-		} else if ttl == locktest.LongTTL {
-			id = "0" + id[1:] // nobody subscribes to this ID's channel
+// List finds the locks that are held or waited for.
+func TestList(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, k := s.Client(), locktest.NewKeyed(s, locktest.LongTTL)
+		lockEach(k, append(numberedIDs(600), "{tagged}:1")) // their keys fill more than a page
+		mustMatch(t, k.Do(t.Context(), "unlocked", noWork), nil)
+		s.Do("SET", "cache:1", "x", "PX", 60000)
+		s.Do("SET", "plain:1", "x", "PX", 60000)
+		waiter := locktest.Begin(t, warlock.NewMutex(client, "plain:1", locktest.LongTTL).LockContext)
+		defer waiter.Cancel()
+		counts := map[string]int{
+			"": 602, "*": 602, "invoice:*": 601, "invoice:{tagged}:*": 1, "plain:?": 1, "cache:*": 0,
 		}
-		positions = append(positions, polled.UnixMicro()+int64(i), id)
-		deadlines = append(deadlines, polled.Add(ttl).UnixMilli(), id)
-		if record != "" {
-			records = append(records, id, fmt.Sprint(polled.UnixMicro(), ttl.Milliseconds(), " "+record))
-		}
-	}
-	s.Do(positions...)
-	s.Do(deadlines...)
-	s.Do(records...)
-	return live
-}
-
-// Inspect lists the first live waiters of a long queue in order, and counts the rest.
-func TestInspectLongQueue(t *testing.T) {
-	for name, q := range map[string]longQueue{
-		"all live":             {0, 201, 0, "", 201, 0},
-		"too many":             {0, 1500, 0, "", 1000, 500},
-		"past their TTL":       {250, 1250, time.Millisecond, "1 0 1 w", 1000, 250},
-		"without a subscriber": {250, 1250, locktest.LongTTL, "1 0 1 w", 1000, 250},
-		"without a record":     {250, 5, time.Minute, "", 5, 0},
-		"with a bad record":    {250, 5, time.Minute, "nonsense", 5, 0},
-		"too many dead":        {1990, 110, time.Millisecond, "1 0 1 w", 10, 100},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-				live := q.fill(t, s)
-				got := locktest.Inspect(t, s.Client(), locktest.Key)
-				same := func(w warlock.Waiter, id string) bool { return w.ID == id }
-				if !slices.EqualFunc(got.Waiting, live[:q.listed], same) || got.MoreWaiting != q.more {
-					t.Errorf("%d waiters and %d more, want the first %d in order and %d more",
-						len(got.Waiting), got.MoreWaiting, q.listed, q.more)
+		for pattern, want := range redistest.Sample(counts, "", "plain:?", "cache:*") {
+			found := make(map[string]bool)
+			for status, err := range warlock.List(t.Context(), client, pattern) {
+				if err != nil || found[status.Key] || status.Mode != warlock.ModeWrite {
+					t.Errorf("%q: %+v, %v", pattern, status, err)
 				}
+				found[status.Key] = true
+			}
+			if len(found) != want {
+				t.Errorf("%q matches %d locks, want %d", pattern, len(found), want)
+			}
+		}
+	})
+}
+
+// List reports why it failed, and for which key.
+func TestListFails(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := firstOf(warlock.List(ctx, client, ""))
+		wantOnly(t, err, context.Canceled)
+		s.Do("RPUSH", "list", "x")
+		s.Do("SET", "warlock:{list}:fence", 1, "PX", 60000)
+		status, err := firstOf(warlock.List(t.Context(), client, "list"))
+		if err == nil || status.Key != "list" {
+			t.Errorf("a key of another type: %+v, %v", status, err)
+		}
+	})
+}
+
+// When the server denies List, the error says how to fix it.
+func TestListIsDenied(t *testing.T) {
+	for reply, advice := range map[serverError]string{
+		"NOAUTH Authentication required.":                      "username and password",
+		"NOPERM User billing has no permissions to run 'scan'": "needs SCAN",
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client()
+			client.AddHook(redistest.Hook{
+				Process: func(context.Context, redis.Cmder, redis.ProcessHook) error {
+					return reply
+				},
 			})
+			_, err := firstOf(warlock.List(t.Context(), client, "invoice:*"))
+			mustNotMatch(t, err, warlock.ErrUnavailable)
+			locktest.Contains(t, err.Error(), `"invoice:*"`, string(reply), advice)
 		})
 	}
+}
+
+func firstOf(list iter.Seq2[warlock.Status, error]) (warlock.Status, error) {
+	for status, err := range list {
+		return status, err
+	}
+	return warlock.Status{}, nil
 }

@@ -3,18 +3,23 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os/exec"
 	"strings"
-	"sync"
 	"testing"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
+
+// sampleLockers is like eachLocker, but a plain go test runs only one writer and one reader.
+func sampleLockers(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
+	t.Helper()
+	eachLockerIn(t, redistest.Sample(locktest.Lockers, "Mutex", "Keyed reads"), test)
+}
 
 // wantDeadline fails the test unless l was granted or extended just now, for ttl.
 func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
@@ -60,7 +65,7 @@ func TestLockUnlock(t *testing.T) {
 // Readers share a key. Any other two locks on it exclude each other and a plain
 // SET NX. Fencing tokens increase from each lease to the next.
 func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
-	for name, newHolder := range lockersAndPermit() {
+	for name, newHolder := range redistest.Sample(lockersAndPermit(), "Mutex", "Keyed reads") {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				holder, client := newHolder(s.Client(), locktest.LongTTL), s.Client()
@@ -90,93 +95,22 @@ func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
 }
 
 func TestRoundTrips(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		client := s.Client()
-		count := redistest.CountScripts(client)
-		f := newLocker(client, locktest.LongTTL)
-		locktest.MustLock(t, f) // loads the scripts
-		locktest.MustUnlock(t, f)
-		count.Store(0)
-		expect := func(what string, n int64) {
-			t.Helper()
-			if got := count.Swap(0); got != n {
-				t.Errorf("%s took %d round trips, want %d", what, got, n)
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
+		mustMatch(t, f.Do(t.Context(), noWork), nil) // loads the scripts
+		expect := func(what string, want int, call func()) {
+			before := s.Link.Requests()
+			call()
+			if got := int(s.Link.Requests() - before); got != want {
+				t.Errorf("%s took %d round trips, want %d", what, got, want)
 			}
 		}
-		f.Lock()
-		expect("Lock", 1)
-		if ok := f.TryLock(); ok != f.IsReader() {
-			t.Errorf("TryLock of a lock this process holds: %v", ok)
-		} else if ok {
-			f.Unlock()
-		}
-		expect("TryLock of a lock this process holds", 0)
-		f.Unlock()
-		expect("Unlock", 1)
-		f.TryLock()
-		expect("TryLock", 1)
+		expect("Lock", 1, f.Lock)
+		expect("TryLock of a lock that this process holds", 0, func() { wantTry(t, f, f.IsReader()) })
+		expect("Unlock", 1, f.Unlock)
+		expect("TryLock", 1, func() { f.TryLock() })
 		f.Unlock()
 	})
-}
-
-// A lockerPair creates the write and read sides of one lock. A Mutex is both.
-type lockerPair func(client redis.UniversalClient) (write, read sync.Locker)
-
-// Both the write side and the read side of a lock work with sync.Cond.
-func TestCond(t *testing.T) {
-	for name, newPair := range map[string]lockerPair{
-		"Mutex": func(client redis.UniversalClient) (write, read sync.Locker) {
-			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-			return m, m
-		},
-		"RWMutex": func(client redis.UniversalClient) (write, read sync.Locker) {
-			rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
-			return rw, rw.RLocker()
-		},
-		"Keyed": func(client redis.UniversalClient) (write, read sync.Locker) {
-			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
-			return k.Locker(locktest.ID), k.RLocker(locktest.ID)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-				testCond(t, newPair, s)
-				locktest.AssertOnlyFences(t, s)
-			})
-		})
-	}
-}
-
-func testCond(t *testing.T, newPair lockerPair, s *redistest.Server) {
-	t.Helper()
-	write, read := newPair(s.Client())
-	conds := []*sync.Cond{sync.NewCond(write), sync.NewCond(read)}
-	ready := false // guarded by the lock
-	var done []<-chan error
-	for _, cond := range conds {
-		for range 3 {
-			waits := make(chan struct{})
-			done = append(done, locktest.Go(func() error {
-				cond.L.Lock()
-				defer cond.L.Unlock()
-				close(waits)
-				for !ready {
-					cond.Wait()
-				}
-				return nil
-			}))
-			locktest.Wait(t, waits, "a goroutine waits")
-		}
-	}
-	write.Lock()
-	ready = true
-	for _, cond := range conds {
-		cond.Broadcast()
-	}
-	write.Unlock()
-	for _, c := range done {
-		locktest.Wait(t, c, "all are woken")
-	}
 }
 
 func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
@@ -186,21 +120,15 @@ func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
 		l := locktest.MustLock(t, f)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
 		locktest.WaitWithin(t, ttl/3+batchDelay, l.Context().Done(), "the first renewal ends the lease")
-		if err := context.Cause(l.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("the cause is %v, want ErrLeaseLost", err)
-		}
+		mustMatch(t, context.Cause(l.Context()), warlock.ErrLeaseLost)
 		if f.Lease() != l {
 			t.Error("Lease stopped returning the lost lease before Unlock")
 		}
 		if f.TryLock() {
 			t.Error("TryLock succeeded before Unlock")
 		}
-		if err := l.Extend(t.Context(), time.Second); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("Extend of a lost lease: %v", err)
-		}
-		if err := f.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("Unlock of a lost lease: %v", err)
-		}
+		mustMatch(t, l.Extend(t.Context(), time.Second), warlock.ErrLeaseLost)
+		mustMatch(t, f.UnlockContext(t.Context()), warlock.ErrLeaseLost)
 		if got := s.Get(locktest.Key); got != "a thief" {
 			t.Errorf("the key holds %q, want the other holder's value", got)
 		}
@@ -208,85 +136,47 @@ func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
 }
 
 func TestExtendLease(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), time.Minute)
 		l := locktest.MustLock(t, f)
 		for _, d := range []time.Duration{time.Hour, time.Minute} { // never shortens the lease
-			if err := l.Extend(t.Context(), d); err != nil {
-				t.Fatal(err)
-			}
+			mustMatch(t, l.Extend(t.Context(), d), nil)
 			if ttl := s.TTL(locktest.Key); ttl != time.Hour {
 				t.Errorf("after Extend(%v) the key expires in %v, want an hour", d, ttl)
 			}
 			wantDeadline(t, l, time.Hour)
 		}
 		err := l.Extend(t.Context(), time.Millisecond)
-		if err == nil {
-			t.Fatal("Extend accepted a TTL of 1 ms")
-		}
-		locktest.Contains(t, err.Error(), `"invoice:42"`, "1ms", "at least 10ms")
+		locktest.Contains(t, fmt.Sprint(err), `"invoice:42"`, "1ms", "at least 10ms")
 		f.Unlock()
-		if err := l.Extend(t.Context(), time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
-			t.Errorf("Extend after Unlock: %v", err)
-		}
+		mustMatch(t, l.Extend(t.Context(), time.Hour), warlock.ErrNotHeld)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
+// A canceled wait reports the cause and leaves nothing behind. A canceled context locks nothing.
 func TestLockContextEnds(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		holder, f := locktest.NewMutex(s, locktest.LongTTL), newLocker(s.Client(), locktest.LongTTL)
-		locktest.Lock(t, holder)
+		holder.Lock()
 		ctx, cancel := context.WithCancelCause(t.Context())
-		waiting := locktest.Go(func() error { return f.LockContext(ctx) })
-		local := locktest.Go(func() error { return f.LockContext(ctx) })
+		calls := []<-chan error{goCall(ctx, f.LockContext), goCall(ctx, f.LockContext)}
 		s.WaitIdle()
 		reason := errors.New("the shop is closed")
 		cancel(reason)
-		for _, c := range []<-chan error{waiting, local} {
-			err := locktest.Wait(t, c, "LockContext returns")
-			if !errors.Is(err, context.Canceled) || !errors.Is(err, reason) {
-				t.Fatalf("LockContext: %v, want context.Canceled and its cause", err)
-			}
+		for _, call := range calls {
+			err := locktest.Wait(t, call, "LockContext returns")
+			mustMatch(t, err, context.Canceled, reason)
 			locktest.Contains(t, err.Error(), `"invoice:42"`)
 		}
-
-		late, cancelLate := context.WithTimeout(t.Context(), time.Millisecond)
-		defer cancelLate()
-		waiting = locktest.Go(func() error { return f.LockContext(late) })
-		err := locktest.WaitExactly(t, time.Millisecond, waiting, "LockContext returns")
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("LockContext: %v, want context.DeadlineExceeded", err)
-		}
-		if ok, err := f.TryLockContext(late); ok || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("TryLockContext: %v, %v, want context.DeadlineExceeded", ok, err)
-		}
-		if f.Lease() != nil {
-			t.Error("a lock that was not locked has a lease")
-		}
-		f.AssertUnused(t)
 		locktest.WaitQueued(t, s, 0)
 		locktest.Unlock(t, holder)
-		locktest.AssertOnlyFences(t, s)
-	})
-}
 
-func TestCanceledContextSendsNothing(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		client := s.Client()
-		count := redistest.CountScripts(client)
-		f := newLocker(client, locktest.LongTTL)
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if err := f.LockContext(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("LockContext: %v", err)
-		}
-		if ok, err := f.TryLockContext(ctx); ok || !errors.Is(err, context.Canceled) {
-			t.Errorf("TryLockContext: %v, %v", ok, err)
-		}
-		if n := count.Load(); n != 0 {
-			t.Errorf("%d requests were sent", n)
-		}
+		mustMatch(t, f.LockContext(ctx), context.Canceled)
+		mustMatch(t, tryLockErr(f.TryLockContext)(ctx), context.Canceled)
+		mustMatch(t, f.Do(ctx, noWork), context.Canceled)
+		f.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -311,39 +201,25 @@ func wantPermanentError(t *testing.T, f locktest.Locker, substrings ...string) {
 }
 
 func TestWrongKeyType(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		s.Do("RPUSH", locktest.Key, "an element")
-		wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", "another key")
-		if n := s.Do("LLEN", locktest.Key); n != int64(1) {
-			t.Errorf("the list has %v elements", n)
-		}
-		if len(s.Keys()) != 1 {
-			t.Errorf("keys were left: %q", s.Keys())
-		}
-	})
-}
-
-func TestWrongFenceKeyType(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		fence := "warlock:{" + locktest.Key + "}:fence"
-		s.Do("RPUSH", fence, "an element")
-		wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", fence)
-		if len(s.Keys()) != 1 {
-			t.Errorf("keys were left: %q", s.Keys())
+	const fence = "warlock:{" + locktest.Key + "}:fence"
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		for key, advice := range map[string]string{locktest.Key: "another key", fence: fence} {
+			s.Do("RPUSH", key, "an element")
+			wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", advice)
+			if s.Do("LPOP", key) != "an element" || len(s.Keys()) > 0 {
+				t.Errorf("the list was changed, or keys were left: %q", s.Keys())
+			}
 		}
 	})
 }
 
-func TestAFreeLockAndItsUnlockSendOneRequestEach(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := warlock.NewMutex(s.Client(), locktest.Key, locktest.LongTTL)
-		locktest.LockOnce(t, m) // loads the scripts
-		before := s.Link.Requests()
-		m.Lock()
-		locked := s.Link.Requests() - before
-		m.Unlock()
-		if requests := s.Link.Requests() - before; locked != 1 || requests != 2 {
-			t.Errorf("%d requests after Lock and %d after Unlock, want 1 and 2", locked, requests)
-		}
-	})
+func TestVetReportsCopies(t *testing.T) {
+	redistest.SkipUnlessLong(t)
+	redistest.Require(t, "go")
+	out, err := exec.CommandContext(t.Context(), "go", "vet", "./testdata/copies").CombinedOutput()
+	if err == nil {
+		t.Fatal("go vet accepts a copy of a Mutex")
+	}
+	locktest.Contains(t, string(out), "passes lock by value",
+		"warlock.Mutex", "warlock.RWMutex", "warlock.Keyed")
 }

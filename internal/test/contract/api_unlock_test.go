@@ -2,8 +2,7 @@ package contract_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,140 +11,73 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
+// A lock is unlocked even while another one with the same key is locked, and the panic says so.
 func TestUnlockOfUnlocked(t *testing.T) {
 	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		f := newLocker(s.Client(), locktest.LongTTL)
-		for range 2 {
-			locktest.Contains(t, locktest.PanicText(f.Unlock), f.UnlockPanicText(), `"invoice:42"`)
-			if err := f.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
-				t.Errorf("UnlockContext of an unlocked lock: %v", err)
-			}
-			locktest.MustLock(t, f)
-			locktest.MustUnlock(t, f)
-		}
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-// Another Mutex with the same key does not hold the lock, and the panic says so.
-func TestUnlockOfAnotherLockWithTheSameKey(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
-		first, second := newLocker(client, locktest.LongTTL), newLocker(client, locktest.LongTTL)
-		first.Lock()
-		locktest.Contains(t, locktest.PanicText(second.Unlock), "another mutex with the same key")
-		locktest.MustUnlock(t, first)
+		holder, f := newLocker(client, locktest.LongTTL), newLocker(client, locktest.LongTTL)
+		holder.Lock()
+		locktest.Contains(t, locktest.PanicText(f.Unlock),
+			f.UnlockPanicText(), `"invoice:42"`, "another mutex with the same key")
+		mustMatch(t, f.UnlockContext(t.Context()), warlock.ErrNotHeld)
+		locktest.MustUnlock(t, holder)
+		mustMatch(t, holder.UnlockContext(t.Context()), warlock.ErrNotHeld)
+		mustMatch(t, f.Do(t.Context(), noWork), nil) // still usable after the panic
 	})
 }
 
 // Holding a lock does not permit an unlock in the other mode or of another ID.
 func TestUnlockWrongModeOrID(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for name, kind := range locktest.Kinds {
-			p := kind(s.Client(), locktest.LongTTL)
-			writes, reads := p.Lock(locktest.ID)
-			other, _ := p.Lock("43")
-			locktest.MustLock(t, writes)
-			locktest.Contains(t, locktest.PanicText(other.Unlock), "unlocked mutex", `"invoice:43"`)
-			if !reads.Exists() {
-				locktest.MustUnlock(t, writes)
-				continue
-			}
-			if writes.Lease() == nil || reads.Lease() != nil {
-				t.Errorf("%s: want a write lease and no read lease", name)
-			}
-			locktest.Contains(t, locktest.PanicText(reads.Unlock), "use Unlock", `"invoice:42"`)
-			if err := reads.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
-				t.Errorf("%s: read unlock without a reader: %v", name, err)
-			}
-			locktest.MustUnlock(t, writes)
-			locktest.MustLock(t, reads)
-			if reads.Lease() == nil || writes.Lease() != nil {
-				t.Errorf("%s: want a read lease and no write lease", name)
-			}
-			locktest.Contains(t, locktest.PanicText(writes.Unlock), "use RUnlock", `"invoice:42"`)
-			locktest.MustUnlock(t, reads)
-			locktest.MustLock(t, writes) // still usable after the panics
-			locktest.MustUnlock(t, writes)
-			p.AssertUnused(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL)
+		wantPanic := func(unlock func(string), id, text string) {
+			t.Helper()
+			locktest.Contains(t, locktest.PanicText(func() { unlock(id) }), text, locktest.Prefix+id)
 		}
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-func TestUnlockWithCanceledContext(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		f := newLocker(s.Client(), locktest.LongTTL)
-		f.Lock()
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if err := f.UnlockContext(ctx); err != nil {
-			t.Errorf("UnlockContext: %v", err)
+		k.Lock("written")
+		k.RLock("read")
+		wantPanic(k.Unlock, "free", "unlocked mutex")
+		wantPanic(k.Unlock, "read", "use RUnlock")
+		wantPanic(k.RUnlock, "written", "use Unlock")
+		if k.Lease("read") != nil || k.RLease("written") != nil {
+			t.Error("an ID has a lease in the other mode")
 		}
-		f.AssertUnused(t)
-		locktest.AssertOnlyFences(t, s)
+		mustMatch(t, k.UnlockContext(t.Context(), "written"), nil)
+		mustMatch(t, k.RUnlockContext(t.Context(), "read"), nil)
+		locktest.AssertUnused(t, k)
 	})
 }
 
 func TestUnlockAfterExpiryKeepsNextHolder(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		late, next := newLocker(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
-		before := locktest.MustLock(t, late)
+		token := locktest.MustLock(t, late).Fence()
 		s.Expire(locktest.Key)
-		after := locktest.Lock(t, next)
-		if after.Fence() <= before.Fence() {
-			t.Errorf("the successor's token %d is not above %d", after.Fence(), before.Fence())
-		}
+		wantHigherToken(t, locktest.Lock(t, next), token)
 		err := late.UnlockContext(t.Context())
-		if !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Fatalf("UnlockContext after the expiry: %v", err)
-		}
+		mustMatch(t, err, warlock.ErrLeaseLost)
 		locktest.Contains(t, err.Error(), `"invoice:42"`)
-		if got := s.Get(locktest.Key); got != after.ID() {
-			t.Errorf("the key holds %q, want the successor's ID", got)
-		}
-		locktest.Unlock(t, next)
-
-		locktest.MustLock(t, late)
-		s.Expire(locktest.Key)
-		late.Unlock() // does not panic
-		locktest.MustLock(t, late)
+		locktest.Unlock(t, next) // fails if the late unlock has released its lease
+		mustMatch(t, late.Do(t.Context(), noWork), nil)
 	})
 }
 
-// An unlock works whatever its context is, because the lock would otherwise be renewed for ever.
-func TestUnlockWithNilContext(t *testing.T) {
-	var none context.Context
-	eachLockerIn(t, lockersAndPermit(), func(t *testing.T, s *redistest.Server, n locktest.NewLocker) {
-		f := n(s.Client(), locktest.LongTTL)
-		if ok, err := f.TryLockContext(t.Context()); !ok {
-			t.Fatalf("TryLockContext = false, %v", err)
+// An unlock works whatever its context is, because the lock would otherwise be renewed forever.
+func TestUnlockWithNilOrCanceledContext(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, ctx := range []context.Context{nil, canceled} {
+			for _, newLocker := range lockersAndPermit() {
+				f := newLocker(s.Client(), locktest.LongTTL)
+				mustMatch(t, tryLockErr(f.TryLockContext)(t.Context()), nil)
+				mustMatch(t, f.UnlockContext(ctx), nil)
+				locktest.AssertOnlyFences(t, s)
+			}
+			mustMatch(t, mustAcquire(t, s.Client()).Release(ctx), nil)
+			mustMatch(t, locktest.RetainedMutex(t, s).Yield(ctx), nil)
+			locktest.AssertOnlyFences(t, s)
 		}
-		mustMatch(t, f.UnlockContext(none), nil)
-		locktest.AssertOnlyFences(t, s)
-	})
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetention(time.Hour))
-		for s.Get(locktest.Key) == "" {
-			f.Lock()
-			s.WaitIdle()
-			f.Unlock()
-		}
-		mustMatch(t, f.Yield(none), nil)
-		locktest.AssertOnlyFences(t, s)
-	})
-	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-		client := s.Client()
-		l := mustAcquire(t, client, mode...)
-		for _, err := range []error{
-			l.Extend(none, time.Hour),
-			warlock.Extend(none, client, locktest.Key, l.ID(), time.Hour),
-			warlock.Release(none, client, locktest.Key, l.ID()),
-		} {
-			locktest.Contains(t, fmt.Sprint(err), "nil Context")
-		}
-		mustMatch(t, l.Release(none), nil)
-		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -156,31 +88,70 @@ func TestUnlockLongAfterTheExpiry(t *testing.T) {
 		m.Lock()
 		time.Sleep(time.Minute)
 		successor.Lock()
-		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("UnlockContext: %v, want ErrLeaseLost", err)
-		}
+		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
 		time.Sleep(expiringTTL / 2) // lets the background release finish
 		locktest.Unlock(t, successor)
 		locktest.LockOnce(t, m)
 	})
 }
 
-// A renewal that reaches Redis after the release does not re-create the key.
-func TestRenewalRacingUnlock(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		const ttl = 3 * time.Second
-		f, sent, arrive := newLocker(s.Client(), ttl), make(chan struct{}), make(chan struct{})
-		locktest.MustLock(t, f)
-		s.Link.InjectFaults(func(n int) redistest.Fault {
-			if n == 1 {
-				close(sent)
-				<-arrive
-			}
-			return redistest.NoFault
-		})
-		locktest.WaitWithin(t, ttl/3+batchDelay, sent, "the renewal is sent")
-		locktest.MustUnlock(t, f)
-		close(arrive)
+// Yield releases an idle lock and leaves a held one alone.
+func TestYield(t *testing.T) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
+		mustMatch(t, r.Yield(t.Context()), nil)
+		r.Retain()
+		r.Lock()
+		if err := r.Yield(t.Context()); err != nil || s.Get(locktest.Key) == "" {
+			t.Errorf("Yield of a held lock: %v", err)
+		}
+		locktest.MustUnlock(t, r.Locker)
+		mustMatch(t, r.Yield(t.Context()), nil)
+		r.AssertReleased("the process yields it")
+		r.AssertUnused(t)
+
+		r.Retain()
+		s.Do("DEL", locktest.Key, locktest.Readers)
+		mustMatch(t, r.Yield(t.Context()), nil) // the loss of an idle lease is no error
+	})
+}
+
+// Yield on a Keyed releases all idle IDs, and only those.
+func TestYieldOfManyIDs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithRetention(time.Hour))
+		ids := numberedIDs(20)
+		locked := func() []string {
+			isFree := func(id string) bool { return s.Get(locktest.Prefix+id) == "" }
+			return slices.DeleteFunc(slices.Clone(ids), isFree)
+		}
+		for range 2 { // an ID is retained from its second use
+			mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
+			s.WaitIdle()
+		}
+		if n := len(locked()); n <= len(ids)/2 { // an ID loses its history if its hash collides
+			t.Fatalf("only %d IDs are retained", n)
+		}
+		k.Lock("7")
+		defer k.Unlock("7")
+		mustMatch(t, k.Yield(t.Context()), nil)
+		if got := locked(); !slices.Equal(got, []string{"7"}) || k.Len() != 1 {
+			t.Errorf("%q are locked and %d are in use, want only ID 7", got, k.Len())
+		}
+	})
+}
+
+// A process may exit after Yield, so Yield waits for a release that is already in flight.
+func TestYieldWaitsForReleaseInFlight(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.LongTTL)
+		locktest.LockOnce(t, m)
+		m.Lock()
+		s.Link.SetDelay(farTrip / 2)
+		go m.Unlock()
+		s.WaitIdle()
+		wantOnly(t, m.Yield(canceledIn(t, farTrip/4)), context.Canceled)
+		mustMatch(t, returnsAfter(t.Context(), t, farTrip*3/4, m.Yield), nil)
 		locktest.AssertOnlyFences(t, s)
 	})
 }

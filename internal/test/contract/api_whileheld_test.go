@@ -11,50 +11,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-type doCall = func(context.Context, contextCall) error
-
-const heldTTL = 3 * time.Second
-
-// eachDo runs test in a bubble for each call that runs a function under locktest.Key.
-func eachDo(t *testing.T, test func(*testing.T, *redistest.Server, doCall)) {
-	calls := map[string]func(*redistest.Server) doCall{
-		"TryDo": func(s *redistest.Server) doCall {
-			return func(ctx context.Context, fn contextCall) error {
-				_, err := locktest.NewMutex(s, heldTTL).TryDo(ctx, fn)
-				return err
-			}
-		},
-		"DoAll": func(s *redistest.Server) doCall {
-			k := locktest.NewKeyed(s, heldTTL)
-			return func(ctx context.Context, fn contextCall) error {
-				return k.DoAll(ctx, []string{"1", locktest.ID}, fn)
-			}
-		},
-		"Semaphore": func(s *redistest.Server) doCall {
-			return warlock.NewSemaphore(s.Client(), locktest.Key, 1, heldTTL).Do
-		},
-		"by key": func(s *redistest.Server) doCall {
-			client := s.Client()
-			return func(ctx context.Context, fn contextCall) error {
-				return warlock.Do(ctx, client, locktest.Key, heldTTL, fn)
-			}
-		},
-	}
-	for name, newLocker := range locktest.Lockers {
-		calls[name] = func(s *redistest.Server) doCall { return newLocker(s.Client(), heldTTL).Do }
-	}
-	for name, call := range calls {
-		t.Run(name, func(t *testing.T) {
-			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, call(s)) })
-		})
-	}
-}
-
 // The context outlasts the caller's deadline and the TTL, has the values, and ends with the call.
 func TestWhileHeldOutlastsTheCaller(t *testing.T) {
-	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+	eachDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
 		var inner, held context.Context
-		mustMatch(t, do(deadlineIn(t, time.Second), func(ctx context.Context) error {
+		mustMatch(t, newDo(s.Client())(deadlineIn(t, time.Second), func(ctx context.Context) error {
 			inner = context.WithValue(ctx, traceKey{}, "order 7")
 			held = warlock.WhileHeld(inner)
 			time.Sleep(2 * heldTTL)
@@ -73,8 +34,8 @@ func TestWhileHeldOutlastsTheCaller(t *testing.T) {
 
 // A loss ends it, also after the caller has left. Do then reports the loss alone.
 func TestWhileHeldEndsWithTheLease(t *testing.T) {
-	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
-		err := do(canceledIn(t, time.Millisecond), func(ctx context.Context) error {
+	eachDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
+		err := newDo(s.Client())(canceledIn(t, time.Millisecond), func(ctx context.Context) error {
 			held, cancel := context.WithTimeout(warlock.WhileHeld(ctx), heldTTL)
 			defer cancel()
 			s.Do("DEL", locktest.Key)
@@ -89,18 +50,22 @@ func TestWhileHeldEndsWithTheLease(t *testing.T) {
 	})
 }
 
+// The loss of the outermost of several nested locks reaches the innermost call.
 func TestWhileHeldEndsWithAnEnclosingHold(t *testing.T) {
 	loseOuter := func(t *testing.T, s *redistest.Server, ctx context.Context) error {
-		return warlock.Do(ctx, s.Client(), "inner", heldTTL, func(ctx context.Context) error {
-			held, cancel := context.WithTimeout(warlock.WhileHeld(ctx), heldTTL)
-			defer cancel()
-			s.Do("DEL", locktest.Key)
-			<-held.Done()
-			return context.Cause(held)
+		k := locktest.NewKeyed(s, heldTTL)
+		return k.Do(ctx, "middle", func(ctx context.Context) error {
+			return k.Do(context.WithoutCancel(ctx), "inner", func(ctx context.Context) error {
+				held := warlock.WhileHeld(ctx)
+				s.Do("DEL", locktest.Key)
+				time.Sleep(heldTTL)
+				mustMatch(t, context.Cause(warlock.WhileHeld(ctx)), warlock.ErrLeaseLost)
+				return context.Cause(held)
+			})
 		})
 	}
-	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
-		_ = do(t.Context(), func(ctx context.Context) error {
+	eachDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
+		_ = newDo(s.Client())(t.Context(), func(ctx context.Context) error {
 			mustMatch(t, loseOuter(t, s, context.WithoutCancel(ctx)), warlock.ErrLeaseLost)
 			return nil
 		})
@@ -115,7 +80,7 @@ func TestWhileHeldEndsWithAnEnclosingHold(t *testing.T) {
 // A goroutine that is still working when the enclosing call returns is stopped, unless it was
 // detached from that call.
 func TestWhileHeldOfAJob(t *testing.T) {
-	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+	eachDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
 		client := s.Client()
 		job := func(ctx context.Context, key string) <-chan error {
 			return locktest.Go(func() error {
@@ -127,7 +92,7 @@ func TestWhileHeldOfAJob(t *testing.T) {
 		}
 		var attached, detached <-chan error
 		var values context.Context
-		mustMatch(t, do(t.Context(), func(ctx context.Context) error {
+		mustMatch(t, newDo(s.Client())(t.Context(), func(ctx context.Context) error {
 			values = context.WithoutCancel(ctx)
 			attached, detached = job(ctx, "attached"), job(values, "detached")
 			time.Sleep(time.Second)
@@ -159,22 +124,4 @@ func TestWhileHeldOutsideAnyLock(t *testing.T) {
 	if ctx := t.Context(); warlock.WhileHeld(ctx) != ctx {
 		t.Error("got another context")
 	}
-}
-
-// The loss of the outermost of several nested locks reaches the innermost call.
-func TestWhileHeldThreeDeep(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k := locktest.NewKeyed(s, heldTTL)
-		work := func(ctx context.Context) error {
-			s.Do("DEL", locktest.Key)
-			time.Sleep(heldTTL)
-			mustMatch(t, context.Cause(warlock.WhileHeld(ctx)), warlock.ErrLeaseLost)
-			return nil
-		}
-		for _, id := range []string{"inner", "middle", locktest.ID} {
-			inner := work
-			work = func(ctx context.Context) error { return k.Do(context.WithoutCancel(ctx), id, inner) }
-		}
-		mustMatch(t, work(t.Context()), warlock.ErrLeaseLost)
-	})
 }

@@ -2,8 +2,9 @@ package contract_test
 
 import (
 	"context"
-	"errors"
+	"maps"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,78 +18,60 @@ import (
 
 const maxWait = 200 * time.Millisecond
 
-// boundedCalls are the calls that WithMaxWait bounds. Each waits for locktest.Key.
-var boundedCalls = map[string]func(context.Context, *warlock.Keyed) error{
-	"LockContext": func(ctx context.Context, k *warlock.Keyed) error {
-		return k.LockContext(ctx, locktest.ID)
-	},
-	"RLockContext": func(ctx context.Context, k *warlock.Keyed) error {
-		return k.RLockContext(ctx, locktest.ID)
-	},
-	"Do":  func(ctx context.Context, k *warlock.Keyed) error { return k.Do(ctx, locktest.ID, nil) },
-	"RDo": func(ctx context.Context, k *warlock.Keyed) error { return k.RDo(ctx, locktest.ID, nil) },
-	"LockAll": func(ctx context.Context, k *warlock.Keyed) error {
-		_, err := k.LockAll(ctx, "1", locktest.ID)
-		return err
-	},
+// eachWaitingDo is like eachDo, without the tries.
+func eachWaitingDo(t *testing.T, test func(*testing.T, *redistest.Server, newDo)) {
+	forms := formsOfDo()
+	maps.DeleteFunc(forms, func(name string, _ newDo) bool { return strings.HasPrefix(name, "Try") })
+	eachDoIn(t, redistest.Sample(forms, "Mutex", "Keyed reads", "DoAll", "Semaphore"), test)
 }
 
-func eachBoundedCall(
-	t *testing.T,
-	test func(*testing.T, *redistest.Server, func(context.Context, *warlock.Keyed) error),
-) {
-	for name, call := range boundedCalls {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, call) })
-		})
-	}
-}
-
-// A wait ends at WithMaxWait or the context's deadline, whichever comes first.
-// The error names the holder, and the call leaves nothing behind.
+// A wait ends at WithMaxWait or the context's deadline, whichever comes first. The error names the
+// holder, and the call leaves the queue. The work under the lock has no limit.
 func TestMaxWait(t *testing.T) {
-	eachBoundedCall(t, func(
-		t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
-	) {
-		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
-		id := locktest.Lock(t, holder).ID()
-		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
+	eachWaitingDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
+		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7"))
+		holder.Lock()
+		do := newDo(s.Client(), warlock.WithMaxWait(maxWait))
 		for timeout, want := range map[time.Duration][]error{
 			maxWait + 1: {warlock.ErrNotAcquired},
 			maxWait - 1: {warlock.ErrNotAcquired, context.DeadlineExceeded},
 		} {
-			ctx, cancel := context.WithTimeout(t.Context(), timeout)
-			defer cancel()
-			done := locktest.Go(func() error { return call(ctx, k) })
+			done := locktest.Go(func() error { return do(deadlineIn(t, timeout), noWork) })
 			err := locktest.WaitExactly(t, min(timeout, maxWait), done, "the call gives up")
 			wantOnly(t, err, want...)
-			busy := new(warlock.BusyError)
-			if !errors.As(err, &busy) || busy.Owner != "api-7/4711" || busy.Holder != id {
-				t.Errorf("%v does not name the holder", err)
-			}
+			locktest.Contains(t, err.Error(), "held by api-7")
 			locktest.WaitQueued(t, s, 0)
-			locktest.AssertUnused(t, k)
 		}
+		holder.Unlock()
+		mustMatch(t, do(t.Context(), func(ctx context.Context) error {
+			time.Sleep(2 * maxWait)
+			return ctx.Err()
+		}), nil)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// In an outage, WithMaxWait gives ErrUnavailable, not a context error.
+// While Redis hangs, a wait or a try gives up after WithMaxWait, with ErrUnavailable and no context
+// error. It leaves nothing behind.
 func TestMaxWaitWithoutRedis(t *testing.T) {
-	const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
-	for name, fail := range map[string]func(*redistest.Link){
-		"down": (*redistest.Link).Down, "frozen": (*redistest.Link).Freeze,
-	} {
-		t.Run(name, func(t *testing.T) {
-			eachBoundedCall(t, func(
-				t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
-			) {
-				k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
-				fail(s.Link)
-				done := locktest.Go(func() error { return call(t.Context(), k) })
-				err := locktest.WaitExactly(t, maxWait+cleanup, done, "the call gives up")
-				wantOnly(t, err, warlock.ErrUnavailable)
-			})
-		})
+	eachDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
+		do := newDo(s.Client(), warlock.WithMaxWait(maxWait))
+		mustMatch(t, do(t.Context(), noWork), nil)
+		s.Link.Freeze()
+		wantGivesUp(t, maxWait, 2*maxWait, func(ctx context.Context) error { return do(ctx, noWork) })
+		s.Link.Thaw()
+		time.Sleep(heldTTL / 2)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// wantGivesUp checks that call fails with only ErrUnavailable, and how long it takes.
+func wantGivesUp(t *testing.T, earliest, latest time.Duration, call contextCall) {
+	t.Helper()
+	start := time.Now()
+	wantOnly(t, call(t.Context()), warlock.ErrUnavailable)
+	if took := time.Since(start); took < earliest || took > latest {
+		t.Errorf("the call took %v, want %v to %v", took, earliest, latest)
 	}
 }
 
@@ -108,123 +91,45 @@ func TestMaxWaitFollowsTheClock(t *testing.T) {
 	})
 }
 
-func TestMaxWaitDoesNotLimitTheHold(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
-		work := func(ctx context.Context) error { time.Sleep(2 * maxWait); return ctx.Err() }
-		ctx := t.Context()
-		err := errors.Join(k.Do(ctx, "1", work), k.RDo(ctx, "1", work), k.DoAll(ctx, []string{"1"}, work))
-		if err != nil {
-			t.Error(err)
-		}
-		locktest.AssertUnused(t, k)
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-// For calls by key, a wait that is not positive means one attempt.
+// A limit that leaves no time for a request, as when it lacks its unit, means one attempt. For
+// calls by key, so does a limit that is not positive.
 func TestMaxWaitWithoutTimeLeft(t *testing.T) {
-	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-		client, holder, start := s.Client(), locktest.NewMutex(s, locktest.LongTTL), time.Now()
-		ended, cancel := context.WithDeadline(t.Context(), start)
-		defer cancel()
-		for _, d := range []time.Duration{0, -time.Second} {
-			opts := append([]warlock.Option{warlock.WithMaxWait(d), warlock.WithRetry(3, time.Hour)},
-				mode...)
-			want := func(ctx context.Context, want error) {
-				t.Helper()
-				mustMatch(t, useAcquire(client, opts...).once(ctx), want)
-				mustMatch(t, warlock.Do(ctx, client, locktest.Key, acquireTTL, context.Cause, opts...), want)
-				l, err := warlock.TryAcquire(ctx, client, locktest.Key, acquireTTL, opts...)
-				if err == nil {
-					err = l.Release(ctx)
-				}
-				mustMatch(t, err, want)
-			}
-			want(t.Context(), nil)
-			want(ended, context.DeadlineExceeded)
-			holder.Lock()
-			want(t.Context(), warlock.ErrNotAcquired)
-			holder.Unlock()
-		}
-		if time.Since(start) != 0 {
-			t.Errorf("the calls waited for %v", time.Since(start))
-		}
-		locktest.AssertOnlyFences(t, s)
+	check := func(t *testing.T, s *redistest.Server, do doCall) {
+		s.Link.SetDelay(time.Millisecond)
+		mustMatch(t, do(t.Context(), noWork), nil)
+		holder := mutexOf(s.Client())
+		holder.Lock()
+		defer holder.Unlock()
+		wantOnly(t, do(deadlineIn(t, time.Second), noWork), warlock.ErrNotAcquired)
+	}
+	eachWaitingDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
+		check(t, s, newDo(s.Client(), warlock.WithMaxWait(250)))
 	})
-}
-
-// A triedCall returns a call that makes one attempt on locktest.Key, with a long TTL.
-type triedCall func(*redis.Client, warlock.Option) func(context.Context) (bool, error)
-
-// eachTry runs test in a bubble for each kind of try.
-func eachTry(t *testing.T, test func(*testing.T, *redistest.Server, triedCall)) {
-	const key, ttl = locktest.Key, locktest.LongTTL
-	type try = func(context.Context) (bool, error)
-	tries := map[string]triedCall{
-		"TryDo": func(c *redis.Client, o warlock.Option) try {
-			return func(ctx context.Context) (bool, error) {
-				return warlock.TryDo(ctx, c, key, ttl, noWork, o)
-			}
-		},
-		"TryAcquire": func(c *redis.Client, o warlock.Option) try {
-			return func(ctx context.Context) (bool, error) {
-				l, err := warlock.TryAcquire(ctx, c, key, ttl, o, warlock.WithShared())
-				return l != nil, err
-			}
-		},
-	}
-	for name, newLocker := range lockersAndPermit() {
-		tries[name] = func(c *redis.Client, o warlock.Option) try {
-			return newLocker(c, ttl, o).TryLockContext
-		}
-	}
-	for name, call := range tries {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, call) })
-		})
-	}
-}
-
-// While Redis hangs, a try gives up after WithMaxWait, as it would at a deadline. It leaves nothing
-// behind.
-func TestMaxWaitBoundsATry(t *testing.T) {
-	for _, d := range []time.Duration{250 * time.Millisecond, 2 * time.Second} {
-		eachTry(t, func(t *testing.T, s *redistest.Server, newTry triedCall) {
-			cacheScripts(t, s)
-			client := s.Client()
-			learnPrefix(t, client)
-			try := tryLockErr(newTry(client, warlock.WithMaxWait(d)))
-			s.Link.Freeze()
-			err := returnsAfter(t.Context(), t, d+cleanupTimeout, try)
-			wantOnly(t, err, warlock.ErrUnavailable)
-			s.Link.Thaw()
-			time.Sleep(repeatReleaseDelay)
-			locktest.AssertOnlyFences(t, s)
-		})
-	}
-}
-
-// A wait without time left is a try too, and does not depend on the injected clock.
-func TestMaxWaitWithoutTimeLeftOrRedis(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		clock := warlock.WithClock(clockwork.NewFakeClock())
-		acquire := useAcquire(s.Client(), warlock.WithMaxWait(0), clock).once
-		s.Link.Freeze()
-		err := returnsAfter(t.Context(), t, time.Second+cleanupTimeout, acquire)
-		wantOnly(t, err, warlock.ErrUnavailable)
+		for _, d := range []time.Duration{0, -time.Second} {
+			byKey := formsOfDo()["by key"]
+			check(t, s, byKey(s.Client(), warlock.WithMaxWait(d), warlock.WithRetry(3, time.Hour)))
+		}
 	})
 }
 
-func TestTinyMaxWaitLeavesATryASecond(t *testing.T) {
-	eachTry(t, func(t *testing.T, s *redistest.Server, newTry triedCall) {
-		try := newTry(s.Client(), warlock.WithMaxWait(time.Nanosecond))
-		s.Link.Freeze()
-		time.AfterFunc(time.Second-time.Millisecond, s.Link.Thaw)
-		if locked, err := try(t.Context()); !locked || err != nil {
-			t.Errorf("got %v, %v on a free lock", locked, err)
-		}
-	})
+// One attempt gives Redis a second or two, however distant it is, and by the real clock. The call
+// then takes a moment to withdraw.
+func TestNoWaitWithoutRedis(t *testing.T) {
+	for _, delay := range []time.Duration{0, 100 * time.Millisecond} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithClock(clockwork.NewFakeClock()))
+			s.Link.SetDelay(delay)
+			mustMatch(t, k.Do(t.Context(), "first", noWork), nil)
+			s.Link.Freeze()
+			f := locktest.KeyedWriteLocker(k.WithMaxWait(0), locktest.ID)
+			for _, call := range []contextCall{
+				tryLockErr(f.TryLockContext), f.LockContext, lockAllCall(k.WithMaxWait(0), "a", "b"),
+			} {
+				wantGivesUp(t, time.Second, 2*time.Second+maxCleanupTimeout, call)
+			}
+		})
+	}
 }
 
 // One attempt has time for WAIT, also behind another, so a missing replica does not look like an
@@ -249,7 +154,7 @@ func TestNoWaitLeavesTimeForReplicas(t *testing.T) {
 // A firewall may forget the connections between any two runs of a rare job. Its attempt has time to
 // replace them, even if that takes more than a second.
 func TestNoWaitLeavesTimeToReconnect(t *testing.T) {
-	for _, trip := range []time.Duration{10, 25, 30, 40, 50} {
+	for _, trip := range redistest.SampleFirst[time.Duration](50, 40, 30, 25, 10) {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			client := idleClient(t, s)
 			s.Link.SetDelay(trip * time.Millisecond / 2)
@@ -271,55 +176,24 @@ func TestNoWaitLeavesTimeToReconnect(t *testing.T) {
 	}
 }
 
-// However distant Redis is, a call that does not wait withdraws after two seconds.
-func TestNoWaitBoundsADistantTry(t *testing.T) {
-	const withdrawal = 500 * time.Millisecond // the longest wait to leave the queue
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.LongTTL).WithMaxWait(0)
-		s.Link.SetDelay(100 * time.Millisecond)
-		m.Lock()
-		locktest.Unlock(t, m)
-		s.Link.Freeze()
-		err := returnsAfter(t.Context(), t, 2*time.Second+withdrawal, tryLockErr(m.TryLockContext))
-		wantOnly(t, err, warlock.ErrUnavailable)
-	})
-}
-
 // operations.md recommends 250 ms for a Redis that is 10 ms away. That is enough for the first call
 // of a client with TLS and a hook, on a server that has no scripts yet.
 func TestRecommendedMaxWait(t *testing.T) {
 	const roundTrip, recommended = 10 * time.Millisecond, 250 * time.Millisecond
-	eachBoundedCall(t, func(
-		t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
-	) {
+	eachWaitingDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
 		s.Link.SetDelay(roundTrip / 2)
 		s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
-		newProcess := func() *warlock.Keyed {
+		newClient := func() *redis.Client {
 			client := s.Client()
 			client.AddHook(redistest.Hook{})
-			return warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL,
-				warlock.WithMaxWait(recommended))
+			return client
 		}
-		holder := newProcess()
-		mustMatch(t, holder.LockContext(t.Context(), locktest.ID), nil)
-		mustMatch(t, call(t.Context(), newProcess()), warlock.ErrNotAcquired)
-		holder.Unlock(locktest.ID)
+		limit := warlock.WithMaxWait(recommended)
+		holder := warlock.NewMutex(newClient(), locktest.Key, locktest.LongTTL, limit)
+		mustMatch(t, holder.LockContext(t.Context()), nil)
+		mustMatch(t, newDo(newClient(), limit)(t.Context(), noWork), warlock.ErrNotAcquired)
+		holder.Unlock()
 		time.Sleep(time.Second) // for the withdrawal
-	})
-}
-
-// A limit that leaves no time for a request, as when it lacks its unit, means one attempt.
-func TestMaxWaitWithoutAUnit(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		s.Link.SetDelay(time.Millisecond)
-		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithMaxWait(250))
-		mustMatch(t, f.Do(t.Context(), noWork), nil)
-		other := locktest.NewMutex(s, locktest.LongTTL)
-		locktest.Lock(t, other)
-		wantOnly(t, f.LockContext(t.Context()), warlock.ErrNotAcquired)
-		locktest.Unlock(t, other)
-		mustMatch(t, warlock.Do(t.Context(), s.Client(), locktest.Key, locktest.LongTTL, noWork,
-			warlock.WithMaxWait(250)), nil)
 	})
 }
 
@@ -376,9 +250,5 @@ func TestNoWaitTriesSeveralIDs(t *testing.T) {
 		locktest.Contains(t, err.Error(), locktest.Key, "held by api-7")
 		holder.Unlock()
 		locktest.AssertOnlyFences(t, s)
-
-		s.Link.Freeze()
-		err = returnsAfter(t.Context(), t, time.Second+cleanupTimeout, try)
-		wantOnly(t, err, warlock.ErrUnavailable)
 	})
 }

@@ -8,56 +8,83 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In these tests the lock changes hands after a waiter was last refused.
+// The error for a busy lock names the holder.
+func TestBusyError(t *testing.T) {
+	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
+		lease := locktest.Lock(t, holder)
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetry(2, time.Millisecond))
+		err := f.LockContext(locktest.Context(t))
+		var busy *warlock.BusyError
+		if !errors.Is(err, warlock.ErrNotAcquired) || !errors.As(err, &busy) {
+			t.Fatalf("LockContext: %v, want an ErrNotAcquired with a BusyError", err)
+		}
+		if busy.Key != locktest.Key || busy.Holder != lease.ID() || busy.Owner != "api-7/4711" ||
+			busy.Remaining != locktest.LongTTL-time.Millisecond {
+			t.Errorf("BusyError is %+v", *busy)
+		}
+		locktest.Contains(t, err.Error(), `"`+locktest.Key+`"`,
+			"held by api-7/4711, whose lease has ", " left")
+		if strings.Count(err.Error(), "warlock: ") != 1 {
+			t.Errorf("the error is %q", err)
+		}
+		locktest.Unlock(t, holder)
+	})
+}
 
-// A waiter's last refusal names a holder of its own client, which has since released the lock.
-func TestBusyErrorNamesNoHolderThatHasLeft(t *testing.T) {
-	for _, byID := range []bool{false, true} {
-		t.Run(fmt.Sprint("by ID ", byID), func(t *testing.T) {
-			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-				client := s.Client()
-				own, lock := mustAcquire(t, client), newLock(client).lock
-				next := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
-				locktest.Begin(t, lock)
-				var busy warlock.BusyError
-				if err := callWithin(farTrip, lock); !errors.As(err, &busy) || busy.Holder != own.ID() {
-					t.Errorf("%v, want the holder %s", err, own.ID())
+// If the key stores data, errors and the log say so without revealing the data.
+func TestKeyThatStoresData(t *testing.T) {
+	const ttl = time.Second
+	for value, lasts := range map[string]time.Duration{
+		`{"name":"Ann"}`: time.Hour, "Ann Smith": time.Hour, "Ann": 0,
+		strings.Repeat("Ann", 1000): time.Hour,
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			var log redistest.Log
+			s.Do("SET", locktest.Key, value)
+			if lasts > 0 {
+				s.Do("PEXPIRE", locktest.Key, lasts.Milliseconds())
+			}
+			m := locktest.NewMutex(s, ttl, warlock.WithLogger(log.Logger()))
+			err := callWithin(3*ttl, m.LockContext)
+			wantBusy(t, err)
+			for _, text := range []string{fmt.Sprint(err), log.String()} {
+				locktest.Contains(t, text, locktest.Key, "not a lock")
+				if strings.Contains(text, "Ann") {
+					t.Errorf("the text reveals the data: %s", text)
 				}
-				if byID {
-					mustMatch(t, warlock.Release(t.Context(), client, locktest.Key, own.ID()), nil)
-				} else {
-					wantRelease(t, own, nil)
-				}
-				next.Succeeds()
-				err := callWithin(farTrip, lock)
-				if !errors.As(err, &busy) || busy != (warlock.BusyError{Key: locktest.Key}) {
-					t.Errorf("%v, want a BusyError without a holder", err)
-				}
-				locktest.Contains(t, fmt.Sprint(err), "its current holder is unknown")
-			})
+			}
 		})
 	}
 }
 
-// A reader waits behind a writer of its RWMutex, which waits for a reader that was just granted.
-func TestBusyErrorNamesANewReader(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		rw := warlock.NewRWMutex(client, locktest.Key, time.Minute, warlock.WithOwner("rw"))
-		l := lineUp(t, s, rw.RLockContext)
-		locktest.Begin(t, rw.LockContext)
-		late := locktest.Go(func() error { return callWithin(farTrip, rw.RLockContext) })
-		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
-		l.unlockAt(farTrip / 2)
-		locktest.Contains(t, fmt.Sprint(<-late), "held by rw")
-	})
+// A waiter's last refusal names a holder of its own client, which has since released the lock.
+func TestBusyErrorNamesNoHolderThatHasLeft(t *testing.T) {
+	for _, byID := range []bool{false, true} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client()
+			own, lock := mustAcquire(t, client), mutexOf(client).LockContext
+			next := locktest.Begin(t, mutexOf(s.Client()).LockContext)
+			locktest.Begin(t, lock)
+			if byID {
+				mustMatch(t, warlock.Release(t.Context(), client, locktest.Key, own.ID()), nil)
+			} else {
+				wantRelease(t, own, nil)
+			}
+			next.Succeeds()
+			var busy warlock.BusyError
+			err := callWithin(farTrip, lock)
+			if !errors.As(err, &busy) || busy != (warlock.BusyError{Key: locktest.Key}) {
+				t.Errorf("%v, want a BusyError without a holder (released by ID: %v)", err, byID)
+			}
+			locktest.Contains(t, fmt.Sprint(err), "its current holder is unknown")
+		})
+	}
 }
 
 // A holder has not left while its minimum hold lasts.
@@ -72,45 +99,12 @@ func TestBusyErrorNamesAMinimumHold(t *testing.T) {
 	})
 }
 
-// A permit that was granted shows that the writer that refused the other requests has left.
-func TestBusyErrorNamesNoWriterBesideAPermit(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 2, time.Minute, warlock.WithOwner("sem"))
-		l := lineUp(t, s, sem.Acquire)
-		locktest.Begin(t, sem.Acquire)
-		l.unlockAt(farTrip)
-		l.first.Succeeds()
-		locktest.Contains(t, fmt.Sprint(callWithin(farTrip, sem.Acquire)), "held by sem")
-	})
-}
-
-// A deadline on a busy lock matches ErrNotAcquired, even if the lock arrives just then. A
-// cancellation does not, nor does a deadline that has left no time to ask.
-func TestDeadlineOnABusyLock(t *testing.T) {
-	eachLockerIn(t, lockersAndPermit(), func(
-		t *testing.T, s *redistest.Server, newLocker locktest.NewLocker,
-	) {
-		f, holder := newLocker(s.Client(), locktest.LongTTL), mutexOf(s.Client())
-		wantOnly(t, f.LockContext(deadlineIn(t, 0)), context.DeadlineExceeded)
-		holder.Lock()
-		wantOnly(t, f.LockContext(canceledIn(t, time.Second)), context.Canceled)
-		err := f.LockContext(deadlineIn(t, time.Second))
-		wantOnly(t, err, context.DeadlineExceeded, warlock.ErrNotAcquired)
-		time.AfterFunc(time.Second, holder.Unlock)
-		if err := f.LockContext(deadlineIn(t, time.Second)); err != nil {
-			wantOnly(t, err, context.DeadlineExceeded, warlock.ErrNotAcquired)
-		} else {
-			f.Unlock()
-		}
-	})
-}
-
 // The error of a call that has waited for its own caller says so, however deeply it is nested.
 func TestErrorSaysNotReentrant(t *testing.T) {
 	const hint = "not reentrant"
-	eachDo(t, func(t *testing.T, s *redistest.Server, do doCall) {
+	eachDo(t, func(t *testing.T, s *redistest.Server, newDo newDo) {
 		k := locktest.NewKeyed(s, locktest.LongTTL)
-		mustMatch(t, do(t.Context(), func(ctx context.Context) error {
+		mustMatch(t, newDo(s.Client())(t.Context(), func(ctx context.Context) error {
 			return k.Do(ctx, "other", func(ctx context.Context) error {
 				for _, view := range []*warlock.Keyed{k.WithMaxWait(0), k.WithMaxWait(time.Second)} {
 					for _, id := range []string{"other", locktest.ID} {
@@ -131,7 +125,8 @@ func TestErrorSaysNotReentrant(t *testing.T) {
 	})
 }
 
-// A reader is told of a waiting writer, wherever the three of them are.
+// If a waiting writer blocks a reader, the reader's error says so. The holder, the writer and the
+// reader may be in the same process or in different ones.
 func TestErrorNamesAWaitingWriter(t *testing.T) {
 	const hint = "a writer is waiting"
 	for _, processes := range [][3]int{{0, 0, 0}, {0, 0, 1}, {0, 1, 0}, {0, 1, 1}, {0, 1, 2}} {

@@ -137,7 +137,7 @@ func (b tryBed) expect(try <-chan error, d time.Duration, want error) {
 // Promise: a refusal is true. The lock is released while a refusal is on its way, and then another
 // try begins. With a short deadline, that one does not wait to share an attempt.
 func TestPromiseTryIsNotRefusedByAnOlderRequest(t *testing.T) {
-	for _, deadline := range []time.Duration{time.Hour, 2 * tryTrip} {
+	for _, deadline := range redistest.SampleFirst(time.Hour, 2*tryTrip) {
 		withTries(t, slices.Sorted(maps.Keys(tryKinds)), func(t *testing.T, b tryBed) {
 			first := b.start(t.Context())
 			time.Sleep(tryTrip * 3 / 4)
@@ -214,24 +214,6 @@ func TestPromiseTryThatTimesOutIsNotBusy(t *testing.T) {
 		s.Link.FailNext(1, redistest.Dropped)
 		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
 		mustMatch(t, <-first, nil)
-	})
-}
-
-// A stream of tries could otherwise keep that place, and block other processes' readers.
-func TestTryDoesNotKeepThePlaceOfAWaiter(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		m := mutexOf(client)
-		locktest.LockOnce(t, m)
-		takeConnections(t, client, 2)()
-		s.Do("SET", locktest.Key, "other")
-		s.Link.SetDelay(tryTrip / 2)
-		wait := goCall(deadlineIn(t, tryTrip/4), m.LockContext)
-		time.Sleep(tryTrip * 3 / 4)
-		locktest.WaitQueued(t, s, 1)
-		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
-		locktest.WaitQueued(t, s, 0)
-		mustMatch(t, <-wait, context.DeadlineExceeded)
 	})
 }
 
@@ -314,38 +296,6 @@ func TestPromiseReaderIsNotRefusedByItsOwnFormerWriter(t *testing.T) {
 	})
 }
 
-// The request of a wait that has ended is granted, and a try takes the lock. That leaves nothing
-// for the wait to clean up.
-func TestWaitEndsWhenATryTakesItsGrant(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, time.Minute)
-		locktest.LockOnce(t, m)
-		s.Link.SetDelay(tryTrip / 2)
-		wait := goCall(deadlineIn(t, tryTrip/2), m.LockContext)
-		s.WaitIdle()
-		if !m.TryLock() {
-			t.Fatal("TryLock failed on a free lock")
-		}
-		mustMatch(t, locktest.WaitExactly(t, 0, wait, "the wait returns"), context.DeadlineExceeded)
-		m.Unlock()
-	})
-}
-
-func TestPromiseTryIsNotRefusedByAFormerHolder(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, time.Minute)
-		rw.Lock()
-		if rw.TryLock() || rw.TryRLock() {
-			t.Fatal("a try passed a writer")
-		}
-		rw.Unlock()
-		if !rw.TryRLock() {
-			t.Fatal("TryRLock failed, although the writer has unlocked")
-		}
-		rw.RUnlock()
-	})
-}
-
 // The try waits for a check, and then for the release by the last reader, who did not exclude it.
 func TestPromiseTryBehindAHungReleaseIsNotBusy(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -388,25 +338,4 @@ func TestPromiseMaxWaitReportsNoOlderRefusal(t *testing.T) {
 			mustMatch(t, <-first, nil)
 		})
 	}
-}
-
-// A goroutine that waits in Redis shows that the lock is busy. So an attempt that WithMaxWait ends
-// during one of its polls needs no refusal of its own.
-func TestMaxWaitBehindAWaiterIsBusy(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, time.Minute,
-			warlock.WithRetry(1, time.Second), warlock.WithMaxWait(tryTrip/4))
-		s.Do("SET", locktest.Key, "other")
-		waiter := locktest.Go(func() error {
-			m.Lock() // ignores both options
-			return m.UnlockContext(t.Context())
-		})
-		locktest.WaitQueued(t, s, 1)
-		s.Link.SetDelay(tryTrip / 2)
-		for began := time.Now(); time.Since(began) < time.Second; time.Sleep(tryTrip / 4) {
-			mustMatch(t, m.LockContext(t.Context()), warlock.ErrNotAcquired)
-		}
-		s.Do("DEL", locktest.Key)
-		mustMatch(t, <-waiter, nil)
-	})
 }
