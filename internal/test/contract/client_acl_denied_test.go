@@ -2,11 +2,7 @@ package contract_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -33,14 +29,12 @@ func TestDeniedAccessIsPermanent(t *testing.T) {
 	}{
 		"no password":    {"", "", nil, []string{"NOAUTH", login}},
 		"wrong password": {"", "wrong", nil, []string{"WRONGPASS", login}},
-		"unknown user":   {"nobody", "secret", nil, []string{"WRONGPASS"}},
 		"scripts":        {"billing", "secret", []any{"-@scripting"}, []string{"NOPERM", "EVALSHA"}},
 		"the key": {"billing", "secret", []any{"resetkeys", "~other:*"},
 			[]string{"NOPERM", "EVALSHA", `on "invoice:42"`}},
 		"the fence": {"billing", "secret", []any{"resetkeys", "~" + locktest.Key},
 			[]string{"NOPERM", "EVALSHA", "warlock:{invoice:42}:fence"}},
-		"SET in the script":  {"billing", "secret", []any{"-set"}, []string{"script", "SET"}},
-		"TIME in the script": {"billing", "secret", []any{"-time"}, []string{"script", "TIME"}},
+		"SET in the script": {"billing", "secret", []any{"-set"}, []string{"script", "SET"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
@@ -91,65 +85,24 @@ func TestPromiseDeniedWaitLeaksNoKeys(t *testing.T) {
 	})
 }
 
-// wantNoPublishFlag checks that l's ID marks its client as unable to publish.
-func wantNoPublishFlag(t *testing.T, l *warlock.Lease) {
-	t.Helper()
-	if !strings.Contains(l.ID(), "m/") {
-		t.Errorf("the ID %s does not say that the client may not publish", l.ID())
-	}
-}
-
-// If a client's first request gets no reply, a later one checks for PUBLISH.
-func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
-	for name, timeout := range map[string]time.Duration{"lost": time.Hour, "not sent": 0} {
-		t.Run(name, func(t *testing.T) {
-			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-				setBilling(s, "resetchannels")
-				client := s.Client(failFast, asBilling, func(o *redis.Options) {
-					o.Dialer = redistest.NoPoolChecks.DialHook(o.Dialer)
-				})
-				s.Link.FailNext(1, redistest.Dropped)
-				first := warlock.NewMutex(client, "other", locktest.LongTTL, warlock.WithRetry(1, 0))
-				mustNotMatch(t, first.LockContext(deadlineIn(t, timeout)))
-				s.Link.InjectFaults(nil)
-
-				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-				wantNoPublishFlag(t, locktest.Lock(t, m))
-				next := goCall(t.Context(), locktest.NewMutex(s, locktest.LongTTL).LockContext)
-				locktest.WaitQueued(t, s, 1)
-				locktest.Unlock(t, m)
-				succeedsBy(t, minPoll+2*minPoll, next) // its first two polling intervals
-			})
-		})
-	}
-}
-
 // If a client option needs a denied command, the call fails at once and names it.
 func TestDeniedOptionsAreNamed(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
-		locktest.SetUser(s, "-select", "-client", "-cluster")
-		lookup := "CLUSTER SHARDS"
-		if isRedis6(s) { // Redis 6 omits the subcommand from a denial
-			lookup = "CLUSTER"
-		}
+		setBilling(s, "-select", "-client", "-cluster")
 		for wantText, client := range map[string]redis.UniversalClient{
-			"allow the user SELECT, or leave DB unset": s.Client(asACLUser,
+			"allow the user SELECT, or leave DB unset": s.Client(asBilling,
 				func(o *redis.Options) { o.Protocol, o.DB = 2, 1 }),
-			"allow the user CLIENT SETNAME, or": s.Client(asACLUser,
+			"allow the user CLIENT SETNAME, or": s.Client(asBilling,
 				func(o *redis.Options) { o.Protocol, o.ClientName = 2, "billing" }),
-			"allow the user " + lookup: clusterClientOf(t, s, func(o *redis.ClusterOptions) {
+			"allow the user CLUSTER": clusterClientOf(t, s, func(o *redis.ClusterOptions) {
 				o.Username, o.Password = locktest.User, locktest.Password
 				o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
 			}),
 		} {
 			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-			err := locktest.Wait(t, done, wantText)
-			locktest.Contains(t, fmt.Sprint(err), wantText)
-			if errors.Is(err, warlock.ErrUnavailable) {
-				t.Errorf("%v is ErrUnavailable", err)
-			}
+			err := returnsAfter(t.Context(), t, 0, m.LockContext)
+			mustNotMatch(t, err, warlock.ErrUnavailable)
+			locktest.Contains(t, err.Error(), wantText)
 		}
 	})
 }

@@ -4,385 +4,327 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// An aclScenario runs the restricted user's lock against a rival with full
-// permissions. It ends at the user's first error.
-type aclScenario struct {
-	name string
-	run  func(*aclCase)
+// An aclCase runs scenarios in which a restricted user's lock meets a rival with full
+// permissions. A scenario ends at the user's first error, which must name the denied command.
+type aclCase struct {
+	t             *testing.T
+	s             *redistest.Server
+	users, admins []redis.UniversalClient // one client for each server
+	denied        string                  // in ACL syntax, or "" if no command is denied
+	reported      bool                    // an error or a log line has named that command
+
+	// Set for each scenario:
+	id, key string
+	ctx     context.Context
+	log     *redistest.Log // of the user's locks
 }
 
-type aclLock struct {
-	lock, unlock func(context.Context) error
-	try          func(context.Context) (bool, error) // nil for LockAll
-}
-
-// aclParams holds constructor arguments. Several clients select a quorum.
-type aclParams struct {
-	clients []redis.UniversalClient
-	key     string
-	ttl     time.Duration
-}
-
-func (s aclParams) keyed(opts []warlock.Option) (k *warlock.Keyed, id string) {
-	id = strings.TrimPrefix(s.key, locktest.Prefix)
-	if len(s.clients) > 1 {
-		return warlock.NewQuorumKeyed(s.clients, locktest.Prefix, s.ttl, opts...), id
+// newACLCase creates the user of operations.md, without the denied command.
+func newACLCase(t *testing.T, denied string, servers ...*redistest.Server) *aclCase {
+	rows := []string{locktest.ACLList, locktest.ACLReplicas}
+	if len(servers) > 1 {
+		rows = []string{locktest.ACLQuorum}
 	}
-	return warlock.NewKeyed(s.clients[0], locktest.Prefix, s.ttl, opts...), id
-}
-
-type aclKind func(aclParams, ...warlock.Option) aclLock
-
-func aclLockOf(f locktest.Locker) aclLock {
-	return aclLock{f.LockContext, f.UnlockContext, f.TryLockContext}
-}
-
-func aclMutex(s aclParams, opts ...warlock.Option) aclLock {
-	if len(s.clients) > 1 {
-		return aclLockOf(locktest.WriteLocker(warlock.NewQuorumMutex(s.clients, s.key, s.ttl, opts...)))
+	rules := locktest.DocumentedACL(t, aclRoot, rows...)
+	rules = slices.DeleteFunc(rules, func(rule string) bool { return rule == "+"+denied })
+	needSelectAndSetName := func(o *redis.Options) { o.DB, o.ClientName = 1, "billing" }
+	c := &aclCase{t: t, s: servers[0], denied: denied}
+	for _, s := range servers {
+		s.Do("FLUSHALL")
+		s.Do("SCRIPT", "FLUSH")
+		s.Link.SetReplicas(1)
+		locktest.SetUser(s, rules...)
+		c.users = append(c.users, s.Client(needSelectAndSetName, asBilling))
+		c.admins = append(c.admins, s.Client(needSelectAndSetName))
 	}
-	return aclLockOf(locktest.WriteLocker(warlock.NewMutex(s.clients[0], s.key, s.ttl, opts...)))
+	return c
 }
 
-func aclWriter(s aclParams, opts ...warlock.Option) aclLock {
-	return aclLockOf(locktest.KeyedWriteLocker(s.keyed(opts)))
-}
-
-func aclReader(s aclParams, opts ...warlock.Option) aclLock {
-	return aclLockOf(locktest.KeyedReadLocker(s.keyed(opts)))
-}
-
-func aclSemaphore(limit int) aclKind {
-	return func(s aclParams, opts ...warlock.Option) aclLock {
-		sem := warlock.NewSemaphore(s.clients[0], s.key, limit, s.ttl, opts...)
-		return aclLock{sem.Acquire, sem.ReleaseContext, sem.TryAcquireContext}
-	}
-}
-
-// aclLockAll locks the key and enough other IDs for the requests to be batched.
-func aclLockAll(s aclParams, opts ...warlock.Option) aclLock {
-	k, id := s.keyed(opts)
-	ids := []string{id}
-	for n := range 7 {
-		ids = append(ids, fmt.Sprint(id, n))
-	}
-	var unlockAll func()
-	lock := func(ctx context.Context) (err error) {
-		unlockAll, err = k.LockAll(ctx, ids...)
-		return err
-	}
-	return aclLock{lock, func(context.Context) error { unlockAll(); return nil }, nil}
-}
-
-func aclWith(kind aclKind, more warlock.Option) aclKind {
-	return func(s aclParams, opts ...warlock.Option) aclLock { return kind(s, append(opts, more)...) }
-}
-
-// An aclPair is the user's lock kind and a rival kind that conflicts with it.
+// An aclPair is a mode of the user's lock, and a conflicting mode of the rival's.
 type aclPair struct {
-	name        string
-	user, rival aclKind
-	only        []string // scenarios that distinguish this pair, or nil for all
+	name, user, rival string
+	opts              []warlock.Option // of both
 }
 
-var (
-	aclRetention = warlock.WithRetention(locktest.LongTTL)
-	aclRetaining = aclWith(aclMutex, aclRetention)
-	aclMinHold   = warlock.WithMinHold(20 * time.Millisecond)
-	aclReplicas  = warlock.WithReplicas(1)
+const (
+	aclMinHold  = 20 * time.Millisecond
+	aclShortTTL = 90 * time.Millisecond // for scenarios that let time pass
 )
 
 var aclPairs = []aclPair{
-	{"Mutex", aclMutex, aclMutex, nil},
-	{"reader", aclReader, aclMutex, nil},
-	{"LockAll", aclLockAll, aclMutex, []string{"renews", "locks", "waits", "gives up"}},
-	{"Semaphore", aclSemaphore(1), aclSemaphore(1), nil},
-	{"writer", aclWriter, aclReader, []string{"hands off", "is refused", "waits"}},
-	{"WithRetention", aclRetaining, aclRetaining, []string{"locks", "is refused", "waits"}},
-	{"among retained", aclWriter, aclWith(aclReader, aclRetention), []string{"is refused"}},
-	{"WithMinHold", aclWith(aclMutex, aclMinHold), aclMutex, []string{"hands off", "locks"}},
-	{"reader WithMinHold", aclWith(aclReader, aclMinHold), aclMutex, []string{"locks"}},
-	{"WithReplicas", aclWith(aclMutex, aclReplicas), aclMutex, []string{"renews", "waits"}},
-	{"LockAll WithReplicas", aclWith(aclLockAll, aclReplicas), aclMutex, []string{"locks"}},
+	{"writers", "write", "write", nil},
+	{"reader", "read", "write", nil},
+	{"batch", "all", "write", nil},
+	{"writer", "write", "read", nil},
+	{"permits", "permit", "permit", nil},
+	{"retained", "write", "write", []warlock.Option{warlock.WithRetention(time.Hour)}},
+	{"retained reader", "write", "read", []warlock.Option{warlock.WithRetention(time.Hour)}},
+	{"held writer", "write", "write", []warlock.Option{warlock.WithMinHold(aclMinHold)}},
+	{"held reader", "read", "write", []warlock.Option{warlock.WithMinHold(aclMinHold)}},
+	{"replicas", "write", "write", []warlock.Option{warlock.WithReplicas(1)}},
 }
 
-// aclAllPairs returns aclPairs with every scenario enabled.
-func aclAllPairs() (pairs []aclPair) {
-	for _, p := range aclPairs {
-		pairs = append(pairs, aclPair{p.name, p.user, p.rival, nil})
+func (c *aclCase) runAll(pairs []aclPair) {
+	// Scenarios that let time pass come first, because denied releases would be retried meanwhile.
+	c.run("polls", c.polls)
+	for _, p := range pairs {
+		c.run(p.name+" renews", func() { c.renews(p) })
 	}
-	return pairs
+	for _, p := range pairs {
+		c.run(p.name+" gives up", func() { c.givesUp(p) })
+		c.run(p.name+" waits", func() { c.waits(p) })
+		c.run(p.name+" hands off", func() { c.handsOff(p) })
+	}
+	c.run("joins", c.joins)
+	if len(c.users) == 1 {
+		c.run("by key", c.usesCallsByKey)
+	}
 }
 
-// aclScenariosOf returns the scenarios for pairs. Renewals come first because they
-// advance time, during which other scenarios' denied releases would be retried.
-func aclScenariosOf(pairs ...aclPair) (all []aclScenario) {
-	for _, s := range []struct {
-		name string
-		run  func(aclPair, *aclCase)
-	}{
-		{"renews", aclPair.renews}, {"is refused", aclPair.refused}, {"hands off", aclPair.handsOff},
-		{"locks", aclPair.locksAndUnlocks}, {"waits", aclPair.waits}, {"gives up", aclPair.givesUp},
-	} {
-		for _, p := range pairs {
-			if p.only == nil || slices.Contains(p.only, s.name) {
-				all = append(all, aclScenario{p.name + " " + s.name, func(c *aclCase) { s.run(p, c) }})
-			}
+func (c *aclCase) run(name string, scenario func()) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), redistest.HangTimeout)
+	c.ctx = ctx
+	c.id = name + ":"
+	c.key = locktest.Prefix + c.id
+	c.log = new(redistest.Log)
+	scenario()
+	cancel()
+	c.s.WaitIdle()
+	for line := range strings.Lines(c.log.String()) {
+		c.checkNames(line)
+	}
+}
+
+func (c *aclCase) newLock(
+	clients []redis.UniversalClient, mode string, ttl time.Duration, opts ...warlock.Option,
+) locktest.Locker {
+	k := warlock.NewKeyed(clients[0], locktest.Prefix, ttl, opts...)
+	if len(clients) > 1 {
+		k = warlock.NewQuorumKeyed(clients, locktest.Prefix, ttl, opts...)
+	}
+	l := locktest.KeyedWriteLocker(k, c.id)
+	switch mode {
+	case "read":
+		l = locktest.KeyedReadLocker(k, c.id)
+	case "permit":
+		sem := warlock.NewSemaphore(clients[0], c.key, 1, ttl, opts...)
+		l.LockContext = sem.Acquire
+		l.TryLockContext = sem.TryAcquireContext
+		l.UnlockContext = sem.ReleaseContext
+	case "all":
+		ids := []string{c.id, c.id + "1", c.id + "2", c.id + "3", c.id + "4", c.id + "5"}
+		var unlock func()
+		l.LockContext = func(ctx context.Context) (err error) {
+			unlock, err = k.LockAll(ctx, ids...)
+			return err
+		}
+		l.UnlockContext = func(context.Context) error {
+			unlock()
+			return nil
 		}
 	}
-	return all
-}
-
-var aclByKey = []aclScenario{
-	{"Inspect", (*aclCase).inspects},
-	{"List", (*aclCase).lists},
-	{"Extend and Release", (*aclCase).extendsAndReleases},
-}
-
-var aclOthers = []aclScenario{
-	{"reader joins", func(c *aclCase) { c.joins(aclReader) }},
-	{"Semaphore joins", func(c *aclCase) { c.joins(aclSemaphore(2)) }},
-	{"Mutex waits ahead of another", (*aclCase).waitsAhead},
-	{"Lease.Extend", (*aclCase).extendsLease},
-}
-
-// aclShortTTL is for scenarios that advance time. The others use a long TTL so
-// that they cannot succeed merely because a key expired.
-const aclShortTTL = 90 * time.Millisecond
-
-// newLock returns a lock that runs as the restricted user. Its calls may retry a denial for as
-// long as they are allowed, so they end before the scenario does.
-func (c *aclCase) newLock(kind aclKind, ttl time.Duration) aclLock {
-	l := kind(aclParams{c.clients, c.key, ttl}, warlock.WithLogger(c.log.Logger()),
-		warlock.WithMaxWait(unknownErrorTimeout+time.Second/2))
-	unlock := l.unlock
-	l.unlock = func(context.Context) error { return unlock(deadlineIn(c.t, time.Second)) }
 	return l
 }
 
-// newRival returns a lock that runs with full permissions.
-func (c *aclCase) newRival(kind aclKind) aclLock {
-	return kind(aclParams{c.admins, c.key, locktest.LongTTL})
+// newUser returns the user's lock. Its calls retry a denial, so they have a time limit.
+func (c *aclCase) newUser(p aclPair, ttl time.Duration) locktest.Locker {
+	opts := append(p.opts, warlock.WithLogger(c.log.Logger()),
+		warlock.WithMaxWait(unknownErrorTimeout+time.Second/2))
+	return c.newLock(c.users, p.user, ttl, opts...)
 }
 
-func (c *aclCase) heldByRival(kind aclKind) aclLock {
-	rival := c.newRival(kind)
-	c.must(rival.lock(c.ctx))
-	c.servers[0].WaitIdle()
-	return rival
+// newRival returns a lock whose TTL is too long for a scenario to succeed by an expiry.
+func (c *aclCase) newRival(p aclPair) locktest.Locker {
+	return c.newLock(c.admins, p.rival, locktest.LongTTL, p.opts...)
 }
 
-// queue calls l.lock in a goroutine and waits until it blocks or returns.
-func (c *aclCase) queue(ctx context.Context, l aclLock) <-chan error {
-	done := locktest.Go(func() error { return l.lock(ctx) })
-	c.servers[0].WaitIdle()
-	return done
+// queue calls LockContext in a goroutine, and waits until that blocks or returns.
+func (c *aclCase) queue(ctx context.Context, l locktest.Locker) <-chan error {
+	defer c.s.WaitIdle()
+	return goCall(ctx, l.LockContext)
 }
 
-// checkStillWaits fails the test if a waiter acquired a lock that is held. It
-// returns false if the waiter returned an error.
-func (c *aclCase) checkStillWaits(done <-chan error) bool {
-	if len(done) > 0 && !c.failed(<-done) {
+// renews holds the lock past its TTL. A lost lease must name the denied command.
+func (c *aclCase) renews(p aclPair) {
+	l := c.newUser(p, aclShortTTL)
+	if c.failed(l.LockContext(c.ctx)) {
+		return
+	}
+	time.Sleep(aclShortTTL + aclShortTTL/6)
+	c.s.WaitIdle()
+	lost := c.log.Count("lease lost while") > 0
+	if !lost && len(locktest.Inspect(c.t, c.admins[0], c.key).Holders) == 0 {
+		c.fatalf("the lock is free, and no loss is logged")
+	}
+	if err := l.UnlockContext(deadlineIn(c.t, time.Second)); lost && p.user != "all" {
+		mustMatch(c.t, err, warlock.ErrLeaseLost)
+		c.checkNames(err.Error())
+	} else {
+		c.failed(err)
+	}
+}
+
+// givesUp tries a held lock, and then cancels a wait for it.
+func (c *aclCase) givesUp(p aclPair) {
+	l := c.newUser(p, locktest.LongTTL)
+	mustMatch(c.t, <-c.queue(c.ctx, c.newRival(p)), nil)
+	if ok, err := l.TryLockContext(c.ctx); !c.failed(err) && ok {
 		c.fatalf("two holders")
 	}
-	return !c.reported
-}
-
-// awaitRival waits for a rival to get a lock that should be free.
-func (c *aclCase) awaitRival(rival <-chan error) {
-	if strings.Contains(c.name, "WithMinHold") {
-		time.Sleep(21 * time.Millisecond) // a key expires 1 ms after its TTL
-	}
-	c.await("the rival has the lock, or the log says why not", func() bool {
-		return len(rival) > 0 || c.log.Count("attempt failed")+c.log.Count("release failed") > 0
-	})
-	if len(rival) > 0 {
-		c.must(<-rival)
-	}
-}
-
-func (p aclPair) refused(c *aclCase) {
-	l := c.newLock(p.user, locktest.LongTTL)
-	if l.try == nil {
-		return
-	}
-	c.heldByRival(p.rival)
-	if ok, err := l.try(c.ctx); !c.failed(err) && ok {
-		c.fatalf("two holders")
-	}
-}
-
-func (p aclPair) locksAndUnlocks(c *aclCase) {
-	l, rival := c.newLock(p.user, locktest.LongTTL), c.newRival(p.rival)
-	if c.failed(l.lock(c.ctx)) {
-		c.awaitCleanup(func(s warlock.Status) bool { return len(s.Holders) == 0 })
-		return
-	}
-	c.servers[0].WaitIdle()
-	ok, err := rival.try(c.ctx)
-	c.must(err)
-	if ok {
-		c.fatalf("two holders")
-	}
-	if !c.failed(l.unlock(c.ctx)) {
-		c.awaitRival(locktest.Go(func() error { return rival.lock(c.ctx) }))
-	}
-}
-
-func (p aclPair) handsOff(c *aclCase) {
-	l := c.newLock(p.user, locktest.LongTTL)
-	if c.failed(l.lock(c.ctx)) {
-		return
-	}
-	c.servers[0].WaitIdle()
-	rival := c.queue(c.ctx, c.newRival(p.rival))
-	if len(rival) > 0 {
-		c.fatalf("the rival did not wait: %v", <-rival)
-	}
-	if !c.failed(l.unlock(c.ctx)) {
-		c.awaitRival(rival)
-	}
-}
-
-func (p aclPair) waits(c *aclCase) {
-	l, rival := c.newLock(p.user, locktest.LongTTL), c.heldByRival(p.rival)
-	done := c.queue(c.ctx, l)
-	if !c.checkStillWaits(done) {
-		return
-	}
-	c.must(rival.unlock(c.ctx))
-	c.await("the waiter returns", func() bool { return len(done) > 0 })
-	err := <-done
-	if l.try == nil && errors.Is(err, warlock.ErrNotAcquired) { // LockAll has waited for a rollback
-		c.await("the log says why", func() bool { return c.log.Count("op=rollback") > 0 })
-	} else if !c.failed(err) {
-		c.failed(l.unlock(c.ctx))
-	}
-}
-
-func (p aclPair) givesUp(c *aclCase) {
-	c.heldByRival(p.rival)
 	ctx, cancel := context.WithCancel(c.ctx)
-	defer cancel()
-	done := c.queue(ctx, c.newLock(p.user, locktest.LongTTL))
+	done := c.queue(ctx, l)
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) && !c.failed(err) {
 		c.fatalf("two holders")
 	}
-	c.awaitCleanup(func(s warlock.Status) bool { return len(s.Waiting) == 0 })
-}
-
-// awaitCleanup waits until a failed call has left nothing in Redis. Leftovers
-// would make rivals find the lock busy although nobody holds it.
-func (c *aclCase) awaitCleanup(clean func(warlock.Status) bool) {
-	c.await("the call has left nothing in Redis, or the log says why", func() bool {
-		return c.log.Count("op=cleanup") > 0 || c.everywhere(clean)
+	c.await("the wait has left the queue", func() bool {
+		return len(locktest.Inspect(c.t, c.admins[0], c.key).Waiting) == 0
 	})
 }
 
-// renews holds the lock past its TTL. A lost lease must name the denied command.
-func (p aclPair) renews(c *aclCase) {
-	l := c.newLock(p.user, aclShortTTL)
-	if c.failed(l.lock(c.ctx)) {
-		return
-	}
-	time.Sleep(aclShortTTL + aclShortTTL/6)
-	c.servers[0].WaitIdle()
-	held := c.everywhere(func(s warlock.Status) bool { return len(s.Holders) > 0 })
-	lost := c.log.Count("lease lost while") > 0
-	if !held && !lost {
-		c.fatalf("the lock is free, and no loss is logged")
-	}
-	switch err := l.unlock(c.ctx); {
-	case !lost:
-		c.failed(err)
-	case errors.Is(err, warlock.ErrLeaseLost):
-		c.checkNames(err.Error())
-	case l.try != nil: // LockAll's unlock returns no error; it only logs
-		c.fatalf("unlock after the lease ran out: %v", err)
-	}
-}
-
-// joins shares the lock with a rival of the same kind.
-func (c *aclCase) joins(kind aclKind) {
-	c.heldByRival(kind)
-	l := c.newLock(kind, locktest.LongTTL)
-	ok, err := l.try(c.ctx)
-	if c.failed(err) {
-		return
-	}
-	if !ok {
-		c.fatalf("the lock is reported as busy")
-	}
-	c.failed(l.unlock(c.ctx))
-}
-
-// waitsAhead makes a waiter poll while another is queued behind it.
-func (c *aclCase) waitsAhead() {
-	c.heldByRival(aclMutex)
-	done := c.queue(c.ctx, c.newLock(aclMutex, aclShortTTL))
-	if !c.checkStillWaits(done) {
-		return
-	}
-	c.queue(c.ctx, c.newRival(aclMutex))
-	time.Sleep(aclShortTTL * 2 / 3) // it polls twice
-	c.servers[0].WaitIdle()
-	c.checkStillWaits(done)
-}
-
-func (c *aclCase) extendsLease() {
-	m := warlock.NewMutex(c.clients[0], c.key, locktest.LongTTL)
-	if !c.failed(m.LockContext(c.ctx)) && !c.failed(m.Lease().Extend(c.ctx, time.Second)) {
-		c.failed(m.Lease().Extend(c.ctx, 2*locktest.LongTTL))
-	}
-}
-
-// readerAndWaiter sets up one rival that reads and one that waits to write.
-func (c *aclCase) readerAndWaiter() {
-	c.heldByRival(aclReader)
-	c.queue(c.ctx, c.newRival(aclMutex))
-}
-
-func (c *aclCase) checkReaderAndWaiter(s warlock.Status) {
-	if s.Mode != warlock.ModeRead || len(s.Holders) != 1 || len(s.Waiting) != 1 {
-		c.fatalf("got %+v, want one reader and one waiter", s)
-	}
-}
-
-func (c *aclCase) inspects() {
-	c.readerAndWaiter()
-	if status, err := warlock.Inspect(c.ctx, c.clients[0], c.key); !c.failed(err) {
-		c.checkReaderAndWaiter(status)
-	}
-}
-
-func (c *aclCase) lists() {
-	c.readerAndWaiter()
-	for status, err := range warlock.List(c.ctx, c.clients[0], c.key) {
-		if !c.failed(err) {
-			c.checkReaderAndWaiter(status)
+// waits gets the lock from the rival, and releases it while nobody waits.
+func (c *aclCase) waits(p aclPair) {
+	l, rival := c.newUser(p, locktest.LongTTL), c.newRival(p)
+	mustMatch(c.t, <-c.queue(c.ctx, rival), nil)
+	done := c.queue(c.ctx, l)
+	if len(done) > 0 {
+		if !c.failed(<-done) {
+			c.fatalf("two holders")
 		}
 		return
 	}
-	c.fatalf("List finds nothing")
+	mustMatch(c.t, rival.UnlockContext(c.ctx), nil)
+	err := <-done
+	if p.user == "all" && errors.Is(err, warlock.ErrNotAcquired) { // its own IDs are in the way
+		c.await("the log says why", func() bool { return c.log.Count("op=rollback") > 0 })
+		return
+	}
+	if !c.failed(err) && !c.failed(l.UnlockContext(deadlineIn(c.t, time.Second))) {
+		c.awaitRival(c.queue(c.ctx, rival))
+	}
 }
 
-func (c *aclCase) extendsAndReleases() {
-	c.heldByRival(aclMutex)
-	waiter := c.queue(c.ctx, c.newRival(aclMutex))
-	id := c.admins[0].Get(c.ctx, c.key).Val()
-	c.failed(warlock.Extend(c.ctx, c.clients[0], c.key, id, 2*locktest.LongTTL))
-	if !c.failed(warlock.Release(c.ctx, c.clients[0], c.key, id)) {
+// handsOff passes the lock to the waiting rival.
+func (c *aclCase) handsOff(p aclPair) {
+	l := c.newUser(p, locktest.LongTTL)
+	if c.failed(<-c.queue(c.ctx, l)) {
+		c.await("the call has left no holder", func() bool {
+			return len(locktest.Inspect(c.t, c.admins[0], c.key).Holders) == 0
+		})
+		return
+	}
+	rival := c.queue(c.ctx, c.newRival(p))
+	if len(rival) > 0 {
+		c.fatalf("the rival did not wait: %v", <-rival)
+	}
+	if !c.failed(l.UnlockContext(deadlineIn(c.t, time.Second))) {
+		c.awaitRival(rival)
+	}
+}
+
+// polls makes a waiter poll while another is queued behind it.
+func (c *aclCase) polls() {
+	mustMatch(c.t, <-c.queue(c.ctx, c.newRival(aclPairs[0])), nil)
+	done := c.queue(c.ctx, c.newUser(aclPairs[0], aclShortTTL))
+	c.queue(c.ctx, c.newRival(aclPairs[0]))
+	time.Sleep(aclShortTTL)
+	if len(done) > 0 && !c.failed(<-done) {
+		c.fatalf("two holders")
+	}
+}
+
+// joins shares the lock with a reader, and changes the lease's TTL.
+func (c *aclCase) joins() {
+	p := aclPair{user: "read", rival: "read"}
+	mustMatch(c.t, <-c.queue(c.ctx, c.newRival(p)), nil)
+	l := c.newUser(p, locktest.LongTTL)
+	if !c.failed(l.LockContext(c.ctx)) && !c.failed(l.Lease().Extend(c.ctx, time.Hour)) {
+		c.failed(l.UnlockContext(deadlineIn(c.t, time.Second)))
+	}
+}
+
+// usesCallsByKey inspects, extends and releases a rival's lock, for which another rival waits.
+func (c *aclCase) usesCallsByKey() {
+	holder := c.newRival(aclPair{rival: "read"})
+	mustMatch(c.t, <-c.queue(c.ctx, holder), nil)
+	waiter := c.queue(c.ctx, c.newRival(aclPair{rival: "write"}))
+	check := func(s warlock.Status, err error) {
+		if !c.failed(err) && (len(s.Holders) != 1 || len(s.Waiting) != 1) {
+			c.fatalf("got %+v, want one reader and one waiter", s)
+		}
+	}
+	check(warlock.Inspect(c.ctx, c.users[0], c.key))
+	for status, err := range warlock.List(c.ctx, c.users[0], c.key) {
+		check(status, err)
+	}
+	id := holder.Lease().ID()
+	c.failed(warlock.Extend(c.ctx, c.users[0], c.key, id, 2*locktest.LongTTL))
+	if !c.failed(warlock.Release(c.ctx, c.users[0], c.key, id)) {
 		c.awaitRival(waiter)
 	}
+}
+
+func (c *aclCase) awaitRival(done <-chan error) {
+	c.await("the rival has the lock", func() bool { return len(done) > 0 && <-done == nil })
+}
+
+// await fails the test unless cond holds after a waiter's next poll, or the log says why not.
+func (c *aclCase) await(what string, cond func() bool) {
+	c.t.Helper()
+	redistest.Within(c.t, 4*time.Second+aclMinHold, func() bool {
+		return c.log.Count("attempt failed")+c.log.Count("release failed") > 0 || cond()
+	}, "%s without %q: %s", c.id, c.denied, what)
+}
+
+// failed reports whether err is not nil. It must name the denied command, and no other cause.
+func (c *aclCase) failed(err error) bool {
+	c.t.Helper()
+	if err == nil {
+		return false
+	}
+	c.checkNames(err.Error())
+	mustNotMatch(c.t, err,
+		warlock.ErrNotAcquired, warlock.ErrNotHeld, warlock.ErrLeaseLost, warlock.ErrNotDurable)
+	if !strings.Contains(err.Error(), "accepted before") { // it was not retried
+		mustNotMatch(c.t, err, warlock.ErrUnavailable, context.DeadlineExceeded)
+	}
+	return true
+}
+
+// aclBlamed matches the phrases with which a message names a denied command.
+var aclBlamed = regexp.MustCompile(
+	`run the '(\w+)|\(command ([A-Z]+)\)|allow the user ([A-Z]+)|([A-Z]+) in a script`)
+
+// checkNames fails the test unless text blames the denied command, and no other.
+func (c *aclCase) checkNames(text string) {
+	c.t.Helper()
+	want, _, _ := strings.Cut(c.denied, "|")
+	matches := aclBlamed.FindAllStringSubmatch(text, -1)
+	if len(matches) == 0 {
+		c.fatalf("names no command: %s", text)
+	}
+	for _, match := range matches {
+		if got := strings.Join(match[1:], ""); !strings.EqualFold(got, want) {
+			c.fatalf("blames %s: %s", got, text)
+		}
+	}
+	c.reported = true
+}
+
+func (c *aclCase) fatalf(format string, args ...any) {
+	c.t.Helper()
+	c.t.Fatalf("%s without %q: %s", c.id, c.denied, fmt.Sprintf(format, args...))
 }
