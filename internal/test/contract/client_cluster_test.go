@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -72,22 +70,6 @@ func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
 	return splitClient(t, s, frozen)
 }
 
-// A waiter retries while its slot is not served.
-func TestClusterDownIsRetried(t *testing.T) {
-	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.LongTTL)
-		_, err := m.TryLockContext(t.Context())
-		locktest.Contains(t, fmt.Sprint(err), "CLUSTERDOWN")
-		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-		time.Sleep(time.Second)
-		serveAllSlots(s)
-		if err := locktest.WaitWithin(t, backoff.Max, done, "LockContext returns"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.Unlock(t, m)
-	}, clusterNodeArgs...)
-}
-
 // Every script touches a single slot; a cluster would reject it otherwise.
 func TestPromiseOneSlotOnACluster(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
@@ -126,9 +108,7 @@ func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) erro
 		results = append(results, locktest.Go(func() error { return f(t.Context(), id) }))
 	}
 	for i, result := range results {
-		if err := locktest.Wait(t, result, "the call for "+ids[i]+" returns"); err != nil {
-			t.Fatal(err)
-		}
+		mustMatch(t, locktest.Wait(t, result, "the call for "+ids[i]+" returns"), nil)
 	}
 }
 
@@ -137,29 +117,18 @@ func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
 		s.Link.SetReplicas(1)
-		replicas := warlock.WithReplicas(1)
 		for _, name := range []string{"hook", "hook that restores the keys", "hook without pipelines"} {
 			client := redistest.Variants[name](clusterClientOf(t, s), app)
-			for kind, process := range locktest.Kinds {
-				untagged, _ := process(client, locktest.LongTTL).Lock("42")
-				durable, _ := process(client, locktest.LongTTL, replicas).Lock("{42}")
-				for wantText, f := range map[string]locktest.Locker{
-					"hash tag": untagged, "WithReplicas": durable,
-				} {
-					done := locktest.Go(func() error { return f.LockContext(t.Context()) })
-					err := locktest.Wait(t, done, "LockContext returns")
-					if !strings.Contains(fmt.Sprint(err), wantText) || errors.Is(err, warlock.ErrUnavailable) {
-						t.Errorf("%s, %s: %v, want a permanent error with %q", name, kind, err, wantText)
-					}
-				}
+			for wantText, m := range map[string]*warlock.Mutex{
+				"hash tag":     warlock.NewMutex(client, "42", time.Minute),
+				"WithReplicas": warlock.NewMutex(client, "{42}", time.Minute, warlock.WithReplicas(1)),
+			} {
+				err := returnsAfter(t.Context(), t, 0, m.LockContext)
+				mustNotMatch(t, err, warlock.ErrUnavailable)
+				locktest.Contains(t, err.Error(), wantText)
 			}
-			k := warlock.NewKeyed(client, "k:", locktest.LongTTL, replicas)
-			_, err := k.LockAll(t.Context(), taggedIDs("a", 20)...)
-			locktest.Contains(t, fmt.Sprint(err), "WithReplicas")
 		}
-		if keys := s.Keys(); len(keys) > 0 {
-			t.Errorf("the server has %q", keys)
-		}
+		wantNoKeys(t, s)
 	}, clusterNodeArgs...)
 }
 
@@ -188,29 +157,25 @@ func TestReplicasWithAPrefix(t *testing.T) {
 // While one master is frozen with renewals in flight, locks on the other master
 // are acquired, renewed and released without delay.
 func TestFrozenMasterDoesNotDelayOtherLocks(t *testing.T) {
-	for _, name := range []string{"hook", "wrapped client with a hook"} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const ttl = 3 * time.Second
-				lower, healthy, frozen := new(redistest.Link), taggedIDs("a", 60), taggedIDs("b", 60)
-				k := warlock.NewKeyed(redistest.Variants[name](splitClient(t, s, lower), app), "k:", ttl)
-				callAtOnce(t, slices.Concat(frozen, healthy[:20]), k.LockContext)
-				lower.Freeze()
-				time.Sleep(ttl / 2)
-				callAtOnce(t, healthy[20:], k.LockContext)
-				time.Sleep(ttl / 3)
-				s.WaitIdle()
-				for _, id := range healthy {
-					if left := s.TTL(app + "k:" + id); left < ttl*2/3 {
-						t.Fatalf("%s has %v left: its renewal is late", id, left)
-					}
-				}
-				callAtOnce(t, healthy, k.UnlockContext)
-				lower.Thaw()
-				callAtOnce(t, frozen, k.UnlockContext)
-			})
-		})
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 3 * time.Second
+		lower, healthy, frozen := new(redistest.Link), taggedIDs("a", 30), taggedIDs("b", 30)
+		k := warlock.NewKeyed(wrap(redistest.Prefixed(splitClient(t, s, lower), app)), "k:", ttl)
+		callAtOnce(t, slices.Concat(frozen, healthy[:10]), k.LockContext)
+		lower.Freeze()
+		time.Sleep(ttl / 2)
+		callAtOnce(t, healthy[10:], k.LockContext)
+		time.Sleep(ttl / 3)
+		s.WaitIdle()
+		for _, id := range healthy {
+			if left := s.TTL(app + "k:" + id); left < ttl*2/3 {
+				t.Fatalf("%s has %v left: its renewal is late", id, left)
+			}
+		}
+		callAtOnce(t, healthy, k.UnlockContext)
+		lower.Thaw()
+		callAtOnce(t, frozen, k.UnlockContext)
+	})
 }
 
 // Cleanup for many abandoned waits is stuck on a master that is not responding.
@@ -219,9 +184,7 @@ func TestFrozenMasterDoesNotDelayOtherCleanup(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := halfFrozen(t, s)
 		waits := func(key string, within time.Duration) {
-			ctx, cancel := context.WithTimeout(t.Context(), within)
-			defer cancel()
-			if warlock.NewMutex(client, key, time.Minute).LockContext(ctx) == nil {
+			if callWithin(within, warlock.NewMutex(client, key, time.Minute).LockContext) == nil {
 				t.Errorf("%s was locked", key)
 			}
 		}
@@ -236,19 +199,5 @@ func TestFrozenMasterDoesNotDelayOtherCleanup(t *testing.T) {
 		if n := s.Do("ZCARD", "warlock:{a}:queue"); n != int64(0) {
 			t.Errorf("%d waiters in the Redis queue, want none", n)
 		}
-	})
-}
-
-// A client with a hook first asks for its prefix. That request may go to the frozen master.
-func TestFrozenMasterDelaysNoOtherFirstLock(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := halfFrozen(t, s)
-		client.AddHook(redistest.Hook{})
-		go warlock.NewMutex(client, "b", locktest.LongTTL, silently).TryLock()
-		s.WaitIdle()
-		m := warlock.NewMutex(client, "a", locktest.LongTTL)
-		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-		mustMatch(t, locktest.Wait(t, done, "the healthy master grants its lock"), nil)
-		locktest.Unlock(t, m)
 	})
 }

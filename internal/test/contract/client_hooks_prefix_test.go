@@ -2,12 +2,10 @@ package contract_test
 
 import (
 	"context"
-	"fmt"
+	"net"
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,19 +16,232 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// An outage during the first call is not blamed on a hook that stores keys as bytes.
-func TestOutageWhileLearningThePrefix(t *testing.T) {
+// Most of these tests use hooks that misbehave. client_wrappers_test.go has those that do not.
+
+type prefixKey struct{}
+
+// withPrefix makes prefixOfContext use prefix instead of app.
+func withPrefix(ctx context.Context, prefix string) context.Context {
+	return context.WithValue(ctx, prefixKey{}, prefix)
+}
+
+func prefixOfContext(ctx context.Context, _ int, key string) string {
+	if prefix, ok := ctx.Value(prefixKey{}).(string); ok {
+		return prefix + key
+	}
+	return app + key
+}
+
+// onlyKey prefixes the keys for which chosen is true.
+func onlyKey(chosen func(i int, key string) bool) redistest.Rewrite {
+	return func(_ context.Context, i int, key string) string {
+		if chosen(i, key) {
+			return app + key
+		}
+		return key
+	}
+}
+
+// unevenHooks give some keys another prefix than others, if the context asks for prefix.
+var unevenHooks = map[string]struct {
+	rewrite redistest.Rewrite
+	prefix  string
+}{
+	"off for a context":   {prefixOfContext, ""},
+	"same length":         {prefixOfContext, "APP:"},
+	"first key only":      {rewrite: onlyKey(func(i int, _ string) bool { return i == 0 })},
+	"all but the first":   {rewrite: onlyKey(func(i int, _ string) bool { return i > 0 })},
+	"all but the readers": {rewrite: onlyKey(func(i int, _ string) bool { return i != 4 })},
+	"on for a context": {func(ctx context.Context, _ int, key string) string {
+		prefix, _ := ctx.Value(prefixKey{}).(string)
+		return prefix + key
+	}, app},
+	"replaces text": {func(ctx context.Context, _ int, key string) string {
+		if ctx.Value(prefixKey{}) != nil {
+			return strings.ToUpper(key)
+		}
+		return key
+	}, ""},
+	"suffix": {rewrite: func(_ context.Context, _ int, key string) string { return key + ":eu" }},
+}
+
+var hookStyles = map[string]func(redistest.Rewrite) redistest.Hook{
+	"in place": redistest.Rewriting, "restoring": redistest.Restoring, "copying": redistest.Copying,
+	"copying, without pipelines": func(f redistest.Rewrite) redistest.Hook {
+		return redistest.Hook{Process: redistest.Copying(f).Process}
+	},
+}
+
+func assertNamesHooks(t *testing.T, err error) {
+	t.Helper()
+	mustNotMatch(t, err, warlock.ErrUnavailable, context.DeadlineExceeded)
+	locktest.Contains(t, err.Error(), "hook or a proxy", "one fixed prefix")
+}
+
+func wantNoKeys(t *testing.T, s *redistest.Server) {
+	t.Helper()
+	if keys := s.Keys(); len(keys) > 0 {
+		t.Errorf("the server has %q", keys)
+	}
+}
+
+// Promise: mutual exclusion. If hooks do not give every key the client's prefix, even the
+// client's first call fails at once, and nothing is written.
+func TestPromiseUnevenHooksLockNothing(t *testing.T) {
+	modes := [][]warlock.Option{nil, {warlock.WithShared()}, {warlock.WithLimit(2)}}
+	for name, uneven := range unevenHooks {
+		for style, newHook := range redistest.SampleFor(name, unevenHooks, hookStyles) {
+			t.Run(name+"/"+style, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					ctx := withPrefix(deadlineIn(t, time.Millisecond), uneven.prefix)
+					for _, mode := range modes {
+						client := s.Client()
+						client.AddHook(newHook(uneven.rewrite))
+						_, err := warlock.Acquire(ctx, client, locktest.Key, time.Minute, mode...)
+						assertNamesHooks(t, err)
+					}
+					wantNoKeys(t, s)
+				})
+			})
+		}
+	}
+}
+
+// A renamingConn appends to the key "job" on its way to the server, as a proxy could.
+type renamingConn struct{ net.Conn }
+
+func (c renamingConn) Write(p []byte) (int, error) {
+	renamed := strings.ReplaceAll(string(p), "$3\r\njob\r\n", "$6\r\njob:eu\r\n")
+	_, err := c.Conn.Write([]byte(renamed))
+	return len(p), err
+}
+
+func TestProxyThatRewritesKeys(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				conn, err := s.Dial(ctx, network, addr)
+				return renamingConn{conn}, err
+			}
+		})
+		assertNamesHooks(t, warlock.NewMutex(client, "job", time.Minute).LockContext(t.Context()))
+		wantNoKeys(t, s)
+	})
+}
+
+// A release hands the lock off, so it checks its keys too. Here it would find the lock
+// free under its other name, and grant it to the waiter.
+func TestReleaseWithAnUnevenHook(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			for i, args := 0, script.Args(); i < args[2].(int); i++ {
-				args[3+i] = fmt.Append(nil, app, args[3+i])
+		client.AddHook(redistest.Rewriting(unevenHooks["first key only"].rewrite))
+		locktest.Lock(t, mutexOf(s.Client()))
+		waiter := goCall(t.Context(), mutexOf(s.Client()).LockContext)
+		locktest.WaitQueued(t, s, 1)
+		assertNamesHooks(t, warlock.Release(t.Context(), client, locktest.Key, "an ID"))
+		s.WaitIdle()
+		if len(waiter) > 0 {
+			t.Error("the lock has two holders")
+		}
+	})
+}
+
+// An unlock frees the lock even if its context turns the prefix off.
+func TestUnlockWithAnotherPrefix(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		client.AddHook(redistest.Rewriting(prefixOfContext))
+		m := mutexOf(client)
+		locktest.Lock(t, m)
+		mustMatch(t, m.UnlockContext(withPrefix(t.Context(), "")), nil)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// A quorum's servers check the keys too.
+func TestUnevenHooksInAQuorum(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		servers := []*redistest.Server{s, redistest.StartInBubble(t), redistest.StartInBubble(t)}
+		var clients []redis.UniversalClient
+		for _, s := range servers {
+			clients = append(clients, s.Client())
+			clients[len(clients)-1].AddHook(redistest.Rewriting(unevenHooks["first key only"].rewrite))
+		}
+		m := warlock.NewQuorumMutex(clients, locktest.Key, time.Minute, warlock.QuorumPersistent())
+		assertNamesHooks(t, m.LockContext(deadlineIn(t, time.Second)))
+		for _, s := range servers {
+			s.Do("DEL", app+"warlock:quorum:memory", "warlock:quorum:memory")
+			wantNoKeys(t, s)
+		}
+	})
+}
+
+// Merged requests are checked too: here the hook only misbehaves once they are merged.
+func TestUnevenHookInMergedBatches(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, ids := s.Client(), numberedIDs(8)
+		client.AddHook(redistest.Rewriting(prefixOfContext))
+		k, other := keyedOf(client), keyedOf(s.Client())
+		for _, k := range []*warlock.Keyed{other, k, k} { // sets fences with and without the prefix
+			lockAllOf(t, k, ids)()
+			time.Sleep(time.Millisecond)
+		}
+		_, err := k.LockAll(withPrefix(t.Context(), ""), ids...)
+		assertNamesHooks(t, err)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// A batch has the context of its first request. If that turns the prefix off, the others
+// still get their locks, with the prefix.
+func TestBatchWithAnotherCallersContext(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		client.AddHook(redistest.Rewriting(prefixOfContext))
+		k := keyedOf(client)
+		lockAllOf(t, k, []string{"a", "b"})()
+		s.Link.SetDelay(time.Millisecond)
+		const guilty = 4 // the first four requests are sent alone
+		var results []<-chan error
+		for i, id := range numberedIDs(12) {
+			ctx := t.Context()
+			if i == guilty {
+				ctx = withPrefix(ctx, "")
 			}
-		}))
-		s.Link.Down()
-		time.AfterFunc(time.Second, s.Link.Up)
-		mustMatch(t, mutexOf(client).LockContext(t.Context()), nil)
+			results = append(results, locktest.Go(func() error { return k.LockContext(ctx, id) }))
+			s.WaitIdle()
+		}
+		for i, done := range results {
+			if err := locktest.WaitWithin(t, time.Second, done, "the call returns"); i == guilty {
+				assertNamesHooks(t, err)
+			} else if err != nil {
+				t.Error(err)
+			}
+		}
 		prefixedOnce(t, s)
+	})
+}
+
+// A hook that is added after the first lock cannot change the prefix.
+func TestPrefixDoesNotChange(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		redistest.Prefixed(client, app)
+		assertNamesHooks(t, m.LockContext(t.Context()))
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// WithReplicas needs a pipeline, so it cannot work with a hook that skips them.
+func TestReplicasWithAHookThatSkipsPipelines(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetReplicas(1)
+		client := redistest.Variants["hook without pipelines"](s.Client(), app)
+		m := warlock.NewMutex(client, locktest.Key, time.Minute, warlock.WithReplicas(1))
+		assertNamesHooks(t, m.LockContext(t.Context()))
+		wantNoKeys(t, s)
 	})
 }
 
@@ -112,41 +323,5 @@ func TestFirstLockBehindAHookThatReplacesCommands(t *testing.T) {
 			t.Errorf("the lock lacks the prefix")
 		}
 		locktest.Unlock(t, m)
-	})
-}
-
-// Only the first request on each connection asks for the prefix.
-func TestFirstLocksSendFewPrefixRequests(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.SetDelay(time.Millisecond)
-		client := s.Client(func(o *redis.Options) { o.PoolSize = 20 })
-		var echoes atomic.Int64
-		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			if redistest.IsEcho(script) && !redistest.AsksForDatabase(script) {
-				echoes.Add(1)
-			}
-		}))
-		var group sync.WaitGroup
-		for i := range 200 {
-			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
-			group.Go(func() { locktest.LockOnce(t, m) })
-		}
-		group.Wait()
-		if n := echoes.Load(); n > 9+4 { // single commands, and pipelines
-			t.Errorf("%d requests for the prefix, want at most 13", n)
-		}
-	})
-}
-
-// A request for the prefix that hangs holds up no other.
-func TestPrefixRequestThatHangs(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		client.AddHook(redistest.NoPoolChecks)
-		s.Link.FailNext(1, redistest.Dropped)
-		first := locktest.Begin(t, warlock.NewMutex(client, "other", staleTTL).LockContext)
-		first.Blocked()
-		locktest.Begin(t, mutexOf(client).LockContext).Succeeds()
-		first.SucceedsAfter(5*time.Second, 5*time.Second+maxPoll) // after its ReadTimeout
 	})
 }

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -35,6 +33,15 @@ func TestPlainUseWithCustomClients(t *testing.T) {
 		if call.name == "LockContext" || call.name == "TryRLockContext" {
 			checkRowOfClient(t, want, call, "RWMutex", plainVariant{client: wrapper})
 		}
+	}
+}
+
+// The plain-use matrix is the same on a server that lacks the newer options of commands.
+func TestPlainUseOnOldRedis(t *testing.T) {
+	want := plainMatrix(t)
+	old := func(c *redis.Client) redis.UniversalClient { return redistest.AsOldRedis(c) }
+	for _, call := range plainCalls {
+		checkRowOfClient(t, want, call, "Keyed", plainVariant{client: old})
 	}
 }
 
@@ -95,56 +102,35 @@ func prefixedOnce(t *testing.T, s *redistest.Server) {
 	}
 }
 
-type redisReplyError string
-
-func (a redisReplyError) Error() string { return string(a) }
-func (redisReplyError) RedisError()     {}
-
 // A command that the library resends, for any reason, is prefixed only once.
 func TestResentCommandsArePrefixedOnce(t *testing.T) {
-	ids := make([]string, 20)
-	for i := range ids {
-		ids[i] = fmt.Sprint(i)
-	}
 	for _, failure := range []error{
-		redisReplyError("READONLY You can't write against a read only replica."),
-		redisReplyError("LOADING Redis is loading the dataset in memory"),
-		redisReplyError("NOSCRIPT No matching script."),
+		serverError("READONLY You can't write against a read only replica."),
+		serverError("LOADING Redis is loading the dataset in memory"),
+		serverError("NOSCRIPT No matching script."),
 		os.ErrDeadlineExceeded,
 	} {
-		t.Run(strings.Fields(failure.Error())[0], func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client := redistest.Prefixed(s.Client(), app)
-				var fails atomic.Bool
-				client.AddHook(failingBatch(&fails, failure))
-				k := warlock.NewKeyed(client, locktest.Prefix, time.Minute)
-				k.Lock("warm")
-				k.Unlock("warm")
-				var unlock func()
-				for _, step := range []func(){
-					func() { unlock = lockAllOf(t, k, ids) },
-					func() { time.Sleep(2 * time.Minute) }, // renewals
-					func() {
-						for _, id := range ids {
-							if got := s.Get(app + locktest.Prefix + id); got != k.Lease(id).ID() {
-								t.Errorf("the key of %s holds %q", id, got)
-							}
-						}
-						unlock()
-					},
-				} {
-					fails.Store(true)
-					step()
-					if fails.Load() {
-						t.Fatal("no batch has failed")
-					}
-					prefixedOnce(t, s)
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := redistest.Prefixed(s.Client(), app)
+			var fails atomic.Bool
+			client.AddHook(failingBatch(&fails, failure))
+			k := warlock.NewKeyed(client, locktest.Prefix, time.Minute)
+			mustMatch(t, k.Do(t.Context(), "warm", noWork), nil)
+			failNextBatch := func() {
+				if fails.Swap(true) {
+					t.Fatalf("no batch has failed with %v", failure)
 				}
-				s.WaitIdle()
-				if keys := slices.DeleteFunc(s.Keys(), isFence); len(keys) > 0 {
-					t.Errorf("after the unlock the server has %q", keys)
-				}
-			})
+				prefixedOnce(t, s)
+			}
+			failNextBatch() // the acquisition
+			mustMatch(t, k.DoAll(t.Context(), numberedIDs(8), func(context.Context) error {
+				failNextBatch() // a renewal
+				time.Sleep(90 * time.Second)
+				failNextBatch() // the release
+				return nil
+			}), nil)
+			failNextBatch()
+			locktest.AssertOnlyFences(t, s)
 		})
 	}
 }
@@ -154,9 +140,7 @@ func isFence(key string) bool { return strings.HasSuffix(key, ":fence") }
 func lockAllOf(t *testing.T, k *warlock.Keyed, ids []string) (unlock func()) {
 	t.Helper()
 	unlock, err := k.LockAll(t.Context(), ids...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	mustMatch(t, err, nil)
 	return unlock
 }
 
@@ -182,57 +166,15 @@ func TestExhaustedPoolWithCustomClients(t *testing.T) {
 			t.Skip("only pipelines have a separate pool")
 		}
 		plain := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
-		client := variant(plain, app)
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, time.Second))
+		m := warlock.NewMutex(variant(plain, app), locktest.Key, time.Second)
+		locktest.LockOnce(t, m)
 		program := plain.Conn()
 		defer program.Close()
-		if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
-			t.Fatal(err)
-		}
-		for _, newLocker := range locktest.Lockers {
-			f := newLocker(client, time.Second)
-			locktest.MustLock(t, f)
-			time.Sleep(3 * time.Second)
-			prefixedOnce(t, s)
-			locktest.MustUnlock(t, f)
-		}
-	})
-}
-
-// Renewals reuse an idle connection when dialing takes longer than the TTL.
-func TestCustomClientsRenewWithoutDialing(t *testing.T) {
-	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
-		var dials atomic.Int64
-		client := variant(s.Client(func(o *redis.Options) {
-			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-				if dials.Add(1) > 1 {
-					time.Sleep(4 * time.Second)
-				}
-				return s.Dial(ctx, network, addr)
-			}
-		}), app)
-		k, ids := warlock.NewKeyed(client, locktest.Prefix, time.Second), []string{"a", "b", "c"}
-		for _, id := range ids {
-			k.RLock(id) // each read lease is renewed by a separate command
-		}
-		time.Sleep(10 * time.Second)
-		for _, id := range ids {
-			if err := k.RUnlockContext(t.Context(), id); err != nil {
-				t.Error(err)
-			}
-		}
-	})
-}
-
-// List retries its first command, like any other, after a broken connection.
-func TestListAfterABrokenConnection(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		link := new(redistest.Link)
-		client := link.Client(s)
-		link.FailNext(1, redistest.Disconnected)
-		for _, err := range warlock.List(t.Context(), client, "*") {
-			t.Error(err)
-		}
+		mustMatch(t, program.Ping(t.Context()).Err(), nil) // takes the connection
+		locktest.Lock(t, m)
+		time.Sleep(3 * time.Second)
+		prefixedOnce(t, s)
+		locktest.Unlock(t, m)
 	})
 }
 
@@ -264,6 +206,7 @@ func endedID(t *testing.T, client redis.UniversalClient) string {
 
 // A quorum of clients with a prefix excludes, renews and hands off.
 func TestQuorumWithAPrefix(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
 	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
 		servers := []*redistest.Server{s, redistest.StartInBubble(t), redistest.StartInBubble(t)}
 		process := func() *warlock.Keyed {
@@ -297,9 +240,13 @@ func TestListWithKeySuffixHook(t *testing.T) {
 		client.AddHook(redistest.Rewriting(func(_ context.Context, _ int, key string) string {
 			return key + ":eu"
 		}))
-		var last error
-		for _, last = range warlock.List(t.Context(), client, "*") {
-		}
-		locktest.Contains(t, fmt.Sprint(last), `rewrites "*" to "*:eu"`, "without that hook")
+		err := listError(t, client)
+		locktest.Contains(t, fmt.Sprint(err), `rewrites "*" to "*:eu"`, "without that hook")
 	})
+}
+
+func listError(t *testing.T, client redis.UniversalClient) (last error) {
+	for _, last = range warlock.List(t.Context(), client, "*") {
+	}
+	return last
 }

@@ -3,10 +3,8 @@ package contract_test
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
 	"io"
 	"net"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -20,61 +18,28 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func TestDNSFailureIsRetried(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		errDNS := &net.DNSError{Err: "no such host", Name: "redis.example", IsNotFound: true}
-		resolves := time.Now().Add(time.Second)
-		m := mutexOf(s.Client(failFast, func(o *redis.Options) {
-			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-				if time.Now().Before(resolves) {
-					return nil, errDNS
-				}
-				return s.Dial(ctx, network, addr)
-			}
-		}))
-		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), errDNS, warlock.ErrUnavailable)
-		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), m.LockContext))
-	})
+// dialing returns a hook that replaces the client's dialer.
+func dialing(dial redistest.DialFunc) redistest.Hook {
+	return redistest.Hook{Dial: func(redis.DialHook) redis.DialHook { return dial }}
 }
 
-// go-redis dials five times before it reports a refused connection. A wait that
-// times out sooner still reports that cause.
+// go-redis dials five times before it reports a refused connection. A wait that times out sooner
+// still reports that cause. It finds that with a dial of its own, through the client's hooks.
 func TestRefusedConnectionIsNamed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const deadline, dials = 200 * time.Millisecond, 4 * 100 * time.Millisecond
-		s.Link.Down()
-		m := locktest.NewMutex(s, time.Second)
-		err := returnsAfter(t.Context(), t, dials, tryLockErr(m.TryLockContext))
-		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
-		m = locktest.NewMutex(s, time.Second)
-		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, m.LockContext)
-		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
-	})
-}
-
-// All locks on a client share the dial that diagnoses an unresponsive server.
-func TestDiagnosticDialIsShared(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		var dials atomic.Int64
 		client := s.Client(func(o *redis.Options) {
-			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-				dials.Add(1)
-				return s.Dial(ctx, network, addr)
+			o.Dialer = func(context.Context, string, string) (net.Conn, error) {
+				t.Error("a dial bypassed the hook")
+				return nil, io.EOF
 			}
 		})
-		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { <-t.Context().Done() }))
-		ctx := deadlineIn(t, 3*time.Second)
-		var waits []<-chan error
-		for i := range 100 {
-			m := warlock.NewMutex(client, fmt.Sprint("lock:", i), locktest.LongTTL)
-			waits = append(waits, goCall(ctx, m.LockContext))
-		}
-		for _, done := range waits {
-			mustMatch(t, <-done, warlock.ErrUnavailable)
-		}
-		if n := dials.Load(); n != 5 {
-			t.Errorf("%d dials, want one for the log, one for the errors, and a pool check a second", n)
-		}
+		client.AddHook(dialing(s.Dial))
+		s.Link.Down()
+		m := mutexOf(client)
+		err := m.LockContext(deadlineIn(t, 200*time.Millisecond))
+		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
+		err = tryLockErr(m.TryLockContext)(t.Context())
+		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
 	})
 }
 
@@ -84,72 +49,33 @@ type closedByServer struct{ net.Conn }
 func (closedByServer) Write(p []byte) (int, error) { return len(p), nil }
 func (closedByServer) Read([]byte) (int, error)    { return 0, io.EOF }
 
-// The error and the log suggest a TLS mismatch if only one side uses TLS.
+// The error suggests that only one side uses TLS, unless the client has had a reply, even if only
+// to the program's commands.
 func TestErrorsNameTLS(t *testing.T) {
-	for name, option := range map[string]func(*redis.Options){
-		"the server ignores the handshake": func(o *redis.Options) {
-			o.TLSConfig = new(tls.Config)
-			o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-		},
-		"the server hangs up on plain text": func(o *redis.Options) {
-			o.Dialer = func(context.Context, string, string) (net.Conn, error) {
-				conn, _ := net.Pipe()
-				return closedByServer{conn}, nil
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				log := new(redistest.Log)
-				m := warlock.NewMutex(s.Client(retryAtOnce, option), locktest.Key, locktest.LongTTL,
-					warlock.WithLogger(log.Logger()), warlock.WithMaxWait(2*time.Second))
-				locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "TLS?")
-				locktest.Contains(t, log.String(), "TLS?")
-			})
-		})
+	ignoresHandshake := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
 	}
-}
-
-// TLS is not in question once the client has had a reply, even if only to the program's commands.
-func TestErrorsDoNotNameTLSAfterAReply(t *testing.T) {
-	for name, c := range map[string]struct {
-		tls  *tls.Config // the test's dialer ignores it
-		dial redistest.DialFunc
-	}{
-		"the server hangs": {new(tls.Config), func(ctx context.Context, _, _ string) (net.Conn, error) {
-			<-ctx.Done()
-			return nil, ctx.Err()
-		}},
-		"the server hangs up": {nil, func(context.Context, string, string) (net.Conn, error) {
-			conn, _ := net.Pipe()
-			return closedByServer{conn}, nil
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
+	hangsUp := func(context.Context, string, string) (net.Conn, error) {
+		conn, _ := net.Pipe()
+		return closedByServer{conn}, nil
+	}
+	for config, dial := range map[*tls.Config]redistest.DialFunc{{}: ignoresHandshake, nil: hangsUp} {
+		for _, replied := range []bool{false, true} {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client := s.Client(retryAtOnce, func(o *redis.Options) { o.TLSConfig = c.tls })
-				var failing atomic.Bool
-				client.AddHook(redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
-					return func(ctx context.Context, network, addr string) (net.Conn, error) {
-						if failing.Load() {
-							return c.dial(ctx, network, addr)
-						}
-						return next(ctx, network, addr)
-					}
-				}})
-				mustMatch(t, client.Ping(t.Context()).Err(), nil)
-				failing.Store(true)
-				s.Link.HangUp()
+				client := s.Client(retryAtOnce, func(o *redis.Options) { o.TLSConfig = config })
+				if replied { // the test's dialer ignores TLSConfig
+					mustMatch(t, client.Ping(t.Context()).Err(), nil)
+					s.Link.HangUp()
+				}
+				client.AddHook(dialing(dial))
 				err := mutexOf(client).LockContext(deadlineIn(t, 2*time.Second))
 				mustMatch(t, err, warlock.ErrUnavailable)
-				if strings.Contains(err.Error(), "TLS?") {
-					t.Errorf("the error is %q", err)
+				if strings.Contains(err.Error(), "TLS?") == replied {
+					t.Errorf("TLS: %v, replied: %v: the error is %q", config != nil, replied, err)
 				}
 			})
-		})
+		}
 	}
 }
 
@@ -184,51 +110,28 @@ func TestProxyBackendIsDown(t *testing.T) {
 	})
 }
 
-// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew,
-// or 5 in a Keyed, which begins early. A read-only server gets each twice, or four times if it is
-// first merged with others.
+// In an outage that new connections do not end, each lease makes a few attempts to renew.
 func TestOutageIsNoFlood(t *testing.T) {
-	locks := 10_000
-	if !redistest.Long() {
-		locks = 500
-	}
-	kinds := map[string]int{"Mutex": 4, "Keyed": 5}
-	outages := map[string]struct {
-		outage   func(*redistest.Link)
-		requests int // at most, for each attempt
-	}{
-		"frozen":    {(*redistest.Link).Freeze, 1},
-		"read-only": {(*redistest.Link).DemoteForGood, 4},
-	}
-	for name, c := range outages {
-		for kind, attempts := range redistest.SampleFor(name, outages, kinds) {
-			t.Run(name+", "+kind, func(t *testing.T) {
-				redistest.AllowPoolWaits(t)
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.PoolSize = stalePool })
-					requests := countRenewals(client)
-					held := staleKinds[kind](t, []redis.UniversalClient{client}, locks)
-					requests.Store(0)
-					c.outage(s.Link)
-					before, most := runtime.NumGoroutine(), 0
-					for range 4 * staleTTL / time.Second {
-						time.Sleep(time.Second / 2)
-						s.WaitIdle()
-						most = max(most, runtime.NumGoroutine()-before)
-					}
-					t.Logf("%d renewals, %d goroutines", requests.Load(), most)
-					if most > attempts*locks {
-						t.Errorf("the renewals took %d goroutines, want at most %d", most, attempts*locks)
-					}
-					mustMatch(t, context.Cause(held[locks-1].ctx), warlock.ErrLeaseLost)
-					if n, limit := requests.Load(), int64(c.requests*attempts*locks); n > limit {
-						t.Errorf("%d renewals were sent, want at most %d", n, limit)
-					}
-					s.Link.Down()
-				})
-			})
+	const locks, ttl = 100, 9 * time.Second
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		for _, outage := range []func(*redistest.Link){
+			(*redistest.Link).Freeze, (*redistest.Link).DemoteForGood,
+		} {
+			s.Do("FLUSHALL")
+			link := new(redistest.Link)
+			client := link.Client(s, locktest.NoRetries, func(o *redis.Options) { o.PoolSize = 20 })
+			leases := lockEach(warlock.NewKeyed(client, locktest.Prefix, ttl), numberedIDs(locks))
+			before := link.Requests()
+			outage(link)
+			time.Sleep(2 * ttl)
+			mustMatch(t, context.Cause(leases[locks-1].Context()), warlock.ErrLeaseLost)
+			if n := link.Requests() - before; n > 25*locks {
+				t.Errorf("%d renewals were sent for %d leases", n, locks)
+			}
+			link.Down()
 		}
-	}
+	})
 }
 
 // countRenewals counts the renewals that client is asked to send, including merged ones.

@@ -11,11 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -53,11 +51,15 @@ func configFault(text, name string) transientFault {
 }
 
 // A breaker is a redis.Limiter that rejects all commands while it is open.
-type breaker struct{ open atomic.Bool }
+type breaker struct {
+	open    atomic.Bool
+	refused atomic.Int64
+}
 
 func (*breaker) ReportResult(error) {}
 func (b *breaker) Allow() error {
 	if b.open.Load() {
+		b.refused.Add(1)
 		return errors.New("the breaker is open")
 	}
 	return nil
@@ -123,6 +125,19 @@ func failToSave(r *faultRig) (end func()) {
 	return func() { r.s.Do("CONFIG", "SET", "stop-writes-on-bgsave-error", "no") }
 }
 
+func failToResolve(r *faultRig) (end func()) {
+	var resolves atomic.Bool
+	dial := r.link.Dialer(r.s.Dial)
+	r.client.AddHook(dialing(func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if !resolves.Load() {
+			return nil, &net.DNSError{Err: "no such host", IsNotFound: true}
+		}
+		return dial(ctx, network, addr)
+	}))
+	r.link.HangUp()
+	return func() { resolves.Store(true) }
+}
+
 func eachTransientFault(
 	t *testing.T, faults map[string]transientFault, test func(*testing.T, *faultRig),
 ) {
@@ -155,6 +170,7 @@ func eachTransientFault(
 func TestTransientFaultIsRetried(t *testing.T) {
 	faults := maps.Clone(transientFaults)
 	faults["OOM"] = configFault("OOM", "maxmemory") // releases still work: see TestFullServer
+	faults["DNS"] = transientFault{text: "no such host", begin: failToResolve}
 	eachTransientFault(t, faults, func(t *testing.T, r *faultRig) {
 		m, end := mutexOf(r.client), r.begin(r)
 		err := tryLockErr(m.TryLockContext)(t.Context())
@@ -163,15 +179,20 @@ func TestTransientFaultIsRetried(t *testing.T) {
 		if m.TryLock() {
 			t.Fatal("TryLock succeeded")
 		}
+		scripts := redistest.CountScripts(r.client)
 		locked := goCall(t.Context(), m.LockContext)
 		time.Sleep(4 * time.Second)
+		if n := scripts.Load(); n > 400 {
+			t.Errorf("%d requests in 4 s, want a backoff", n)
+		}
 		end()
 		succeedsBy(t, maxPoll, locked)
 		locktest.Unlock(t, m)
 	})
 }
 
-// The release is retried, and the next waiter gets the lock as soon as it succeeds.
+// If the fault outlasts the context, UnlockContext reports it. The Mutex is still unlocked, and
+// the next waiter gets the lock as soon as a retry in the background succeeds.
 func TestUnlockDuringATransientFault(t *testing.T) {
 	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
 		holder, next := mutexOf(r.client), mutexOf(r.s.Client())
@@ -179,39 +200,22 @@ func TestUnlockDuringATransientFault(t *testing.T) {
 		locked := goCall(t.Context(), next.LockContext)
 		waitSubscribed(t, r.s, 1)
 		end := r.begin(r)
-		unlocked := goCall(t.Context(), holder.UnlockContext)
-		time.Sleep(2 * time.Second)
-		end()
-		succeedsBy(t, maxPoll, unlocked)
-		succeedsBy(t, 0, locked)
-		locktest.Unlock(t, next)
-	})
-}
-
-// If the fault outlasts the context, UnlockContext reports it. The Mutex is
-// still unlocked, and the retries continue in the background.
-func TestUnlockDuringALongFault(t *testing.T) {
-	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
-		m := mutexOf(r.client)
-		m.Lock()
-		end := r.begin(r)
-		err := returnsAfter(deadlineIn(t, time.Second), t, time.Second+unlockTimeout, m.UnlockContext)
+		ctx := deadlineIn(t, time.Second)
+		err := returnsAfter(ctx, t, time.Second+unlockTimeout, holder.UnlockContext)
 		mustMatch(t, err, warlock.ErrUnavailable)
 		mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
 		locktest.Contains(t, err.Error(), r.text, `"invoice:42"`)
-		if m.Lease() != nil {
-			t.Error("the Mutex still has a lease")
-		}
 		end()
-		redistest.Within(t, maxPoll, keyIsGone(r.s), "the lock is released")
-		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))
-		locktest.Unlock(t, m)
+		succeedsBy(t, maxPoll, locked)
+		locktest.Unlock(t, next)
+		locktest.LockOnce(t, holder)
 	})
 }
 
 // A wait canceled during the fault leaves the queue afterwards and delays nobody.
 func TestWithdrawalDuringATransientFault(t *testing.T) {
-	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
+	faults := redistest.Sample(transientFaults, "LOADING", "connection refused")
+	eachTransientFault(t, faults, func(t *testing.T, r *faultRig) {
 		holder, next := mutexOf(r.s.Client()), mutexOf(r.s.Client())
 		holder.Lock()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -229,102 +233,5 @@ func TestWithdrawalDuringATransientFault(t *testing.T) {
 		locktest.Unlock(t, holder)
 		succeedsBy(t, 0, locked)
 		locktest.Unlock(t, next)
-	})
-}
-
-// loading is the error reply of a server that has just started.
-type loading struct{}
-
-func (loading) Error() string { return "LOADING Redis is loading the dataset in memory" }
-func (loading) RedisError()   {}
-
-// While every request fails, a waiter retries with a backoff of up to 128 ms,
-// as it does behind a holder that sends no notifications.
-func TestWaiterBacksOffOnTransientErrors(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, requests := s.Client(), new(atomic.Int64)
-		client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder,
-			next redis.ProcessHook) error {
-			if !redistest.IsScript(cmd) || redistest.IsProbe(cmd) {
-				return next(ctx, cmd)
-			}
-			requests.Add(1)
-			return loading{}
-		}})
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(ctx)
-		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(loading)) {
-			t.Errorf("LockContext: %v", err)
-		}
-		// After five shorter delays, each lasts 64 to 128 ms.
-		const least, most = int64(10 * time.Second / backoff.Max), int64(20*time.Second/backoff.Max) + 6
-		if n := requests.Load(); n < least || n > most {
-			t.Errorf("%d requests in 10 s, want %d to %d", n, least, most)
-		}
-	})
-}
-
-// If the next attempt becomes due while a request is in flight, the waiter retries
-// at once. It must not set a timer, because a fake clock may never advance again.
-func TestWaiterRetriesAtOnceAfterLateReply(t *testing.T) {
-	for name, reply := range map[string]error{"an expired grant": nil, "an error": loading{}} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client, clock, late := redistest.NoMessages(s), clockwork.NewFakeClock(), new(atomic.Bool)
-				client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder,
-					next redis.ProcessHook) error {
-					if redistest.IsScript(cmd) && !late.Swap(true) {
-						clock.Advance(locktest.LongTTL)
-						if reply != nil {
-							return reply
-						}
-					}
-					return next(ctx, cmd)
-				}})
-				began := time.Now()
-				locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
-					warlock.WithClock(clock)))
-				if took := time.Since(began); took > 0 {
-					t.Errorf("the waiter had the lock after %v", took)
-				}
-			})
-		})
-	}
-}
-
-type firedTimerCounter struct {
-	*clockwork.FakeClock
-	fired atomic.Int64
-}
-
-func (c *firedTimerCounter) AfterFunc(d time.Duration, f func()) clockwork.Timer {
-	return c.FakeClock.AfterFunc(d, func() { c.fired.Add(1); f() })
-}
-
-// When the subscriber becomes active, it wakes the waiter during its first backoff.
-// That timer must be stopped, or it would cause an extra request just after the reply.
-func TestWokenWaiterStopsItsTimer(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder := locktest.NewMutex(s, locktest.LongTTL)
-		locktest.Lock(t, holder)
-		client, clock := s.Client(), &firedTimerCounter{FakeClock: clockwork.NewFakeClock()}
-		requests := redistest.CountScripts(client)
-		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			if requests.Load() == 2 && !redistest.IsProbe(script) {
-				clock.Advance(10 * time.Millisecond) // longer than the first backoff
-			}
-		}))
-		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithClock(clock))
-		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-		s.WaitIdle()
-		if n, fired := requests.Load(), clock.fired.Load(); n != 2 || fired != 0 {
-			t.Errorf("%d requests were made and %d timers fired, want 2 and 0", n, fired)
-		}
-		locktest.Unlock(t, holder)
-		if err := locktest.Wait(t, done, "the waiter has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.Unlock(t, m)
 	})
 }

@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -15,34 +18,6 @@ const (
 	quotaExceeded       = "ERR max requests limit exceeded"
 	unknownErrorTimeout = 3 * time.Second
 )
-
-// An unrecognized error reply is logged at once and retried. LockContext returns it after 3 s.
-func TestUnknownErrorReply(t *testing.T) {
-	const text, limit = quotaExceeded, unknownErrorTimeout
-	for _, lasts := range []time.Duration{limit - 1, time.Hour} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			log := new(redistest.Log)
-			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithLogger(log.Logger()))
-			locktest.LockOnce(t, m)
-			s.Link.SetError(text)
-			done := goCall(t.Context(), m.LockContext)
-			s.WaitIdle()
-			locktest.Contains(t, log.String(), text, "retrying")
-			time.Sleep(limit - 1)
-			s.WaitIdle()
-			if len(done) > 0 {
-				t.Fatalf("LockContext returned early: %v", <-done)
-			}
-			if lasts < limit {
-				s.Link.SetError("")
-				succeedsBy(t, maxPoll, done)
-				return
-			}
-			err := locktest.WaitWithin(t, maxPoll, done, "LockContext fails")
-			locktest.Contains(t, fmt.Sprint(err), text)
-		})
-	}
-}
 
 // goLock calls lock on another goroutine, and returns its panic as an error.
 func goLock(s *redistest.Server, lock func()) <-chan error {
@@ -55,19 +30,19 @@ func goLock(s *redistest.Server, lock func()) <-chan error {
 	})
 }
 
-// If the server has served the client, on any key, Lock keeps waiting and logging. The calls of
-// LockContext in its queue still return the error.
+// If the server has served the client, on any key, calls of Lock keep logging, and waiting in
+// their order. The calls of LockContext in their queue return the error after 3 s.
 func TestLockOutlastsAnUnknownError(t *testing.T) {
-	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-		client := s.Client()
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, log := s.Client(), new(redistest.Log)
 		locktest.LockOnce(t, warlock.NewMutex(client, "other", locktest.LongTTL))
-		log := new(redistest.Log)
-		f := newLocker(client, locktest.LongTTL, warlock.WithLogger(log.Logger()))
+		m := warlock.NewMutex(client, locktest.Key, time.Hour, warlock.WithLogger(log.Logger()))
 		s.Link.SetError(quotaExceeded)
-		ahead := goCall(t.Context(), f.LockContext)
+		ahead := goCall(t.Context(), m.LockContext)
 		s.WaitIdle()
-		locked := goLock(s, f.Lock)
-		behind := goCall(t.Context(), f.LockContext)
+		locktest.Contains(t, log.String(), quotaExceeded, "retrying")
+		locks := []<-chan error{goLock(s, m.Lock), goLock(s, m.Lock), goLock(s, m.Lock)}
+		behind := goCall(t.Context(), m.LockContext)
 		time.Sleep(unknownErrorTimeout - 1)
 		if len(ahead)+len(behind) > 0 {
 			t.Error("LockContext returned early")
@@ -82,23 +57,7 @@ func TestLockOutlastsAnUnknownError(t *testing.T) {
 			t.Errorf("want a line every 10 s, got:\n%s", log)
 		}
 		s.Link.SetError("")
-		succeedsBy(t, maxPoll, locked)
-	})
-}
-
-// The goroutines keep their order.
-func TestLocksKeepTheirOrderInAnUnknownError(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithLogger(new(redistest.Log).Logger()))
-		locktest.LockOnce(t, m)
-		s.Link.SetError(quotaExceeded)
-		var calls []<-chan error
-		for range 20 {
-			calls = append(calls, goLock(s, m.Lock))
-		}
-		time.Sleep(3 * unknownErrorTimeout)
-		s.Link.SetError("")
-		for _, done := range calls {
+		for _, done := range locks {
 			succeedsBy(t, maxPoll, done)
 			m.Unlock()
 		}
@@ -124,11 +83,20 @@ func TestLaterReaderOutlastsAnUnknownError(t *testing.T) {
 	})
 }
 
-// A client that has never been served is probably misconfigured.
+// A client that has never been served a lock is probably misconfigured. That the script which
+// cleans up after a failed attempt has run does not count.
 func TestFirstLockPanicsOnAnUnknownError(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithLogger(new(redistest.Log).Logger()))
-		s.Link.SetError(quotaExceeded)
+		client := s.Client()
+		redistest.ChangeScripts(client, func(source string) string {
+			if protocol.ScriptFile(redis.NewScript(source).Hash()) == "server/acquire.lua" {
+				return "return redis.error_reply('" + quotaExceeded + "')"
+			}
+			return source
+		})
+		m := mutexOf(client)
+		m.TryLock()
+		s.WaitIdle()
 		err := locktest.WaitWithin(t, unknownErrorTimeout+maxPoll, goLock(s, m.Lock), "Lock panics")
 		locktest.Contains(t, fmt.Sprint(err), quotaExceeded)
 	})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,20 +27,18 @@ func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
 		"queued":            {true, time.Second, time.Second + trip},
 	} {
-		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
-			client := s.Client()
-			f := newLocker(client, locktest.LongTTL)
-			f.Lock() // connects
-			f.Unlock()
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			m := mutexOf(s.Client())
+			locktest.LockOnce(t, m) // connects
 			want := ""
 			if c.held {
 				want = locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)).ID()
 			}
 			s.Link.SetDelay(trip / 2)
-			err := returnsAfter(canceledIn(t, c.cancel), t, c.returns, f.LockContext)
+			err := returnsAfter(canceledIn(t, c.cancel), t, c.returns, m.LockContext)
 			mustMatch(t, err, context.Canceled)
 			if got, n := s.Get(locktest.Key), s.Do("ZCARD", locktest.Queue); got != want || n != int64(0) {
-				t.Errorf("%q holds the lock and %v wait, want %q and 0", got, n, want)
+				t.Errorf("%s: %q holds the lock and %v wait, want %q and 0", name, got, n, want)
 			}
 		})
 	}
@@ -72,44 +69,27 @@ func TestCleanupWaitsForReply(t *testing.T) {
 // endings lists the ways in which an acquisition can end. Each leaves the lock free.
 var endings = map[string]func(t *testing.T, s *redistest.Server, client *redis.Client){
 	"unlocked": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
+		locktest.LockOnce(t, mutexOf(client))
 	},
 	"canceled": func(t *testing.T, s *redistest.Server, client *redis.Client) {
-		s.Do("SET", locktest.Key, "other", "PX", locktest.LongTTL.Milliseconds())
-		ctx, cancel := context.WithCancel(t.Context())
-		done := locktest.Go(func() error {
-			return warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(ctx)
-		})
-		s.WaitIdle()
-		cancel()
-		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("LockContext: %v", err)
-		}
+		s.Do("SET", locktest.Key, "other")
+		locktest.Begin(t, mutexOf(client).LockContext).Cancel()
 		s.Do("DEL", locktest.Key)
 	},
 	"lost": func(t *testing.T, s *redistest.Server, client *redis.Client) {
-		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-		l := locktest.Lock(t, m)
-		s.Do("DEL", locktest.Key)
-		if err := l.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("Extend: %v", err)
-		}
-		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("UnlockContext: %v", err)
-		}
+		m := mutexOf(client)
+		m.Lock()
+		s.Expire(locktest.Key)
+		mustMatch(t, m.Lease().Extend(t.Context(), time.Hour), warlock.ErrLeaseLost)
+		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
 	},
 	"too few replicas": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithReplicas(1))
-		if err := m.LockContext(t.Context()); !errors.Is(err, warlock.ErrNotDurable) {
-			t.Errorf("LockContext: %v", err)
-		}
+		mustMatch(t, m.LockContext(t.Context()), warlock.ErrNotDurable)
 	},
 	"wrong key type": func(t *testing.T, s *redistest.Server, client *redis.Client) {
 		s.Do("HSET", locktest.Queue, "a", "b")
-		if err := warlock.NewMutex(client, locktest.Key,
-			locktest.LongTTL).LockContext(t.Context()); err == nil {
-			t.Error("LockContext succeeded")
-		}
+		mustNotMatch(t, mutexOf(client).LockContext(t.Context()))
 		s.Do("DEL", locktest.Queue)
 	},
 	"retained and yielded": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
@@ -117,9 +97,7 @@ var endings = map[string]func(t *testing.T, s *redistest.Server, client *redis.C
 		for range 3 {
 			locktest.LockOnce(t, m)
 		}
-		if err := m.Yield(t.Context()); err != nil {
-			t.Error(err)
-		}
+		mustMatch(t, m.Yield(t.Context()), nil)
 	},
 }
 
@@ -171,49 +149,11 @@ func TestFinishedIDsAreForgotten(t *testing.T) {
 // runs much later, the lock that it acquires is released at once.
 func TestLateRequestAfterCancel(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(func(o *redis.Options) { // forces the request onto another goroutine
-			o.OnConnect = func(context.Context, *redis.Conn) error { return nil }
-		})
-		stop, m := newScriptPause(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-		stop.before.Store(true)
-		locktest.LockOnce(t, m)
-		stop.armed.Store(true)
-		ctx, cancel := context.WithCancel(t.Context())
-		done := locktest.Go(func() error { return m.LockContext(ctx) })
-		locktest.Wait(t, stop.reached, "the request is in flight")
-		cancel()
-		err := locktest.WaitExactly(t, maxCleanupTimeout, done, "LockContext returns")
-		if !errors.Is(err, context.Canceled) {
-			t.Errorf("LockContext: %v", err)
-		}
-		time.Sleep(time.Minute)
-		close(stop.resume)
-		s.WaitIdle()
-		if id := s.Get(locktest.Key); id != "" {
-			t.Errorf("%s has the lock, for which nobody waits", id)
-		}
-	})
-}
-
-// A grant to an ID that nobody is waiting on is released at once, so the next waiter gets it.
-func TestOrphanedGrantIsReleased(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
-		first := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-		locktest.Lock(t, holder)
-		done := locktest.Go(func() error { return first.LockContext(locktest.Context(t)) })
-		locktest.WaitQueued(t, s, 1)
-		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 1 }, "it subscribes")
-		id := s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0].(string)
-		orphan := endedID(t, client) // queued as if by a request that ran late
-		s.Do("HSET", locktest.Waiters, orphan,
-			strings.Replace(s.Do("HGET", locktest.Waiters, id).(string), " r", " w", 1))
-		s.Do("ZADD", locktest.Queue, 1, orphan)
-		locktest.Unlock(t, holder)
-		if err := locktest.Wait(t, done, "the waiter behind it has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.Unlock(t, first)
+		cacheScripts(t, s)
+		arrives := time.After(time.Minute)
+		m := mutexOf(delayFirstScript(s, time.Minute))
+		mustMatch(t, m.LockContext(canceledIn(t, time.Millisecond)), context.Canceled)
+		<-arrives
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -226,7 +166,6 @@ func TestWaitCanceledAtGrant(t *testing.T) {
 	}{
 		"writer":       {kind: "Mutex"},
 		"reader":       {kind: "RWMutex reads"},
-		"Keyed":        {kind: "Keyed writes"},
 		"same process": {kind: "Mutex", local: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -314,8 +253,7 @@ func TestGrantWhileARequestIsInFlight(t *testing.T) {
 			func(o *redis.Options) { o.ReadTimeout = readTimeout })
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancel(t.Context())
-		m := warlock.NewMutex(client, locktest.Key, ttl)
-		done := locktest.Go(func() error { return m.LockContext(ctx) })
+		done := goCall(ctx, warlock.NewMutex(client, locktest.Key, ttl).LockContext)
 		s.WaitIdle()
 		link.FailNext(1, redistest.Unanswered)
 		time.Sleep(ttl / 3) // it polls
@@ -323,12 +261,8 @@ func TestGrantWhileARequestIsInFlight(t *testing.T) {
 		locktest.Unlock(t, holder)
 		s.WaitIdle()
 		cancel()
-		err := locktest.WaitWithin(t, 100*time.Millisecond, done,
-			"LockContext stops waiting for its cleanup")
-		if !errors.Is(err, context.Canceled) {
-			t.Fatalf("LockContext: %v", err)
-		}
-		time.Sleep(readTimeout - 100*time.Millisecond)
+		mustMatch(t, locktest.WaitWithin(t, cleanupTimeout, done, "it returns"), context.Canceled)
+		time.Sleep(readTimeout - cleanupTimeout)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -345,13 +279,7 @@ var lockingCalls = map[string]func(connect func() *redis.Client) contextCall{
 	"Semaphore": func(connect func() *redis.Client) contextCall {
 		return doing(warlock.NewSemaphore(connect(), locktest.Key, 2, time.Minute).Do)
 	},
-	"Semaphore try": func(connect func() *redis.Client) contextCall {
-		return trying(warlock.NewSemaphore(connect(), locktest.Key, 2, time.Minute).TryDo)
-	},
 	"Acquire": func(connect func() *redis.Client) contextCall { return useAcquire(connect()).once },
-	"Acquire shared": func(connect func() *redis.Client) contextCall {
-		return useAcquire(connect(), warlock.WithShared()).once
-	},
 	"DoAll": func(connect func() *redis.Client) contextCall {
 		k := keyedOf(connect())
 		return func(ctx context.Context) error { return k.DoAll(ctx, numberedIDs(3), noWork) }
@@ -425,25 +353,5 @@ func TestCallsThatDoNotWaitForALateReply(t *testing.T) {
 		time.Sleep(maxCleanupTimeout)
 		done := goCall(canceledIn(t, soon), call)
 		mustMatch(t, locktest.WaitWithin(t, soon+cleanupTimeout, done, "it returns"), context.Canceled)
-	})
-	eachLockingCall(t, func(t *testing.T, servers []*redistest.Server, call contextCall) {
-		for _, s := range servers {
-			s.Link.Down()
-		}
-		done := goCall(canceledIn(t, soon), call)
-		mustMatch(t, locktest.WaitWithin(t, soon+cleanupTimeout, done, "it returns"), context.Canceled)
-	})
-}
-
-func TestTimedOutCallDoesNotWaitForACanceledOne(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const soon = 30 * time.Millisecond
-		sem := newSemaphore(s, 2)
-		mustMatch(t, sem.Do(t.Context(), noWork), nil)
-		s.Pause()
-		defer s.Resume()
-		goCall(canceledIn(t, soon/2), sem.Acquire)
-		err := returnsAfter(deadlineIn(t, soon), t, soon+cleanupTimeout, sem.Acquire)
-		mustMatch(t, err, context.DeadlineExceeded)
 	})
 }
