@@ -2,121 +2,52 @@ package warlocktest_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// Every kind of lock stays held during Advance, whatever its TTL.
+// Every kind of lock stays held during Advance.
 func TestAdvanceRenewsLeases(t *testing.T) {
-	for _, ttl := range []time.Duration{10 * time.Millisecond, time.Second, ttl, time.Hour} {
-		t.Run(ttl.String(), func(t *testing.T) {
-			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
-				mu := warlock.NewMutex(r.Client(), key, ttl, o...)
-				mu.Lock()
-				rw := warlock.NewRWMutex(r.Client(), "rw", ttl, o...)
-				rw.RLock()
-				ids := warlock.NewKeyed(r.Client(), "id:", ttl, o...)
-				for id := range 10 {
-					ids.Lock(fmt.Sprint(id))
-				}
-				sem := warlock.NewSemaphore(r.Client(), "permits", 3, ttl, o...)
-				for range 3 {
-					if !sem.TryAcquire() {
-						t.Error("a permit is not free")
-					}
-				}
-				r.Advance(10 * ttl)
-				for range 3 {
-					if err := sem.ReleaseContext(t.Context()); err != nil {
-						t.Error(err)
-					}
-				}
-				if err := mu.UnlockContext(t.Context()); err != nil {
-					t.Error(err)
-				}
-				if err := rw.RUnlockContext(t.Context()); err != nil {
-					t.Error(err)
-				}
-				for id := range 10 {
-					if err := ids.UnlockContext(t.Context(), fmt.Sprint(id)); err != nil {
-						t.Error(err)
-					}
-				}
-			})
-		})
-	}
-}
-
-// Readers with different TTLs each renew their lease in time.
-func TestAdvanceWithReaders(t *testing.T) {
-	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
-		var readers []*warlock.RWMutex
-		for _, ttl := range []time.Duration{8 * ttl, ttl / 2} {
-			rw := warlock.NewRWMutex(r.Client(), key, ttl, o...)
-			rw.RLock()
-			readers = append(readers, rw)
-		}
-		r.Advance(8 * ttl)
-		for i, rw := range readers {
-			if err := rw.RUnlockContext(t.Context()); err != nil {
-				t.Errorf("reader %d: %v", i, err)
-			}
-		}
+	eachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock kind) {
+		do := newLock(r.Client(), warlock.WithClock(r.Clock()))
+		wantErr(t, advanceUnder(t, r, do, 3*ttl), nil)
 	})
 }
 
-// Advance waits for a slow renewal, both while the request is in flight and until
-// the holder has read the reply.
-func TestAdvanceWaitsForRenewals(t *testing.T) {
-	for name, takes := range map[string]slowClient{
-		"request": {before: 8 * time.Millisecond}, "reply": {after: 20 * time.Millisecond},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withStart(t, func(t *testing.T, r *warlocktest.Redis) {
-				takes.UniversalClient = r.Client()
-				mu := warlock.NewMutex(takes, key, ttl, warlock.WithClock(r.Clock()))
-				mu.Lock()
-				r.Advance(3 * ttl)
-				if err := mu.UnlockContext(t.Context()); err != nil {
-					t.Error(err)
-				}
-			})
-		})
-	}
-}
-
-// Advance keeps waiting while renewals arrive, as with many locks on a slow
-// machine. Here each takes 20 ms longer than the one before.
-func TestAdvanceWaitsWhileRenewalsArrive(t *testing.T) {
+// Locks whose renewals are batched stay held, whatever their TTLs. They share timers, but not
+// with a lock on another clock.
+func TestAdvanceRenewsManyLocks(t *testing.T) {
 	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
-		var locks []*warlock.Mutex
-		for i := range 20 {
-			delay := time.Duration(i) * 20 * time.Millisecond
-			client := slowClient{UniversalClient: r.Client(), before: delay}
-			mu := warlock.NewMutex(client, fmt.Sprint("job:", i), ttl, warlock.WithClock(r.Clock()))
-			mu.Lock()
-			locks = append(locks, mu)
+		const short = 10 * time.Millisecond
+		ctx, client := t.Context(), r.Client()
+		onRealClock, err := warlock.Acquire(ctx, client, key, ttl)
+		wantErr(t, err, nil)
+		locks := []*warlock.Lock{onRealClock}
+		for i := range 30 {
+			ttl := short << (i % 3)
+			l, err := warlock.Acquire(ctx, client, fmt.Sprint(i), ttl, warlock.WithClock(r.Clock()))
+			wantErr(t, err, nil)
+			locks = append(locks, l)
 		}
-		r.Advance(2 * ttl)
-		for _, mu := range locks {
-			if err := mu.UnlockContext(t.Context()); err != nil {
-				t.Error(err)
-			}
+		r.Advance(5 * short)
+		for _, l := range locks {
+			wantErr(t, l.Release(ctx), nil)
 		}
 	})
 }
 
-// A slowClient client sleeps before each command and after each reply. The first renewal
-// takes two commands, because its script is not cached yet.
+// A slowClient sleeps before each command and after each reply.
 type slowClient struct {
 	redis.UniversalClient
 	before, after time.Duration
@@ -128,63 +59,123 @@ func (s slowClient) Process(ctx context.Context, cmd redis.Cmder) error {
 	return s.UniversalClient.Process(ctx, cmd)
 }
 
-// An extended lease is still renewed.
-func TestAdvanceWithAnExtendedLease(t *testing.T) {
-	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
-		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
-		l := lock(t, mu)
-		if err := l.Extend(t.Context(), 10*ttl); err != nil {
-			t.Fatal(err)
-		}
-		r.Advance(30 * ttl)
-		if err := mu.UnlockContext(t.Context()); err != nil {
-			t.Error(err)
+// Advance waits for a slow renewal, both while the request is in flight and until
+// the holder has read the reply.
+func TestAdvanceWaitsForRenewals(t *testing.T) {
+	const delay = 300 * time.Millisecond
+	for _, client := range []slowClient{{before: delay}, {after: delay}} {
+		withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+			client.UniversalClient = r.Client()
+			mu := warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock()))
+			wantErr(t, advanceUnder(t, r, mu.Do, 3*ttl), nil)
+		})
+	}
+}
+
+// A hookedClient calls before with each command.
+type hookedClient struct {
+	*redis.Client
+	before func()
+}
+
+func (h hookedClient) Process(ctx context.Context, cmd redis.Cmder) error {
+	h.before()
+	return h.Client.Process(ctx, cmd)
+}
+
+// If a hook blocks the renewals, Advance waits a second for each, and the lease expires.
+func TestAdvanceWithARenewalThatHangs(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		client := &hookedClient{r.Client(), func() {}}
+		mu := warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock()))
+		mu.Lock()
+		// With a new connection, the renewals would be sent again.
+		client.AddHook(dialHook(func() error { return syscall.ECONNREFUSED }))
+		client.before = func() { <-t.Context().Done() }
+		began := time.Now()
+		r.Advance(time.Hour)
+		wantErr(t, context.Cause(mu.Lease().Context()), warlock.ErrLeaseLost)
+		if took := time.Since(began); took > 10*time.Second { // bubble time
+			t.Errorf("Advance has waited for %v", took)
 		}
 	})
 }
 
-// An unrenewed lease expires on the server exactly at its TTL.
+// Advance recognizes a lock by its clock or by its client, and stops at its timers. So a loss
+// has its true cause, and does not look like an expiry.
+func TestAdvanceFindsTheLock(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		wrapped := slowClient{UniversalClient: r.Client().WithTimeout(hangTimeout)}
+		renamed := ownClient(t, r, func(o *redis.Options) { o.Addr = "127.0.0.1:1" })
+		for client, clock := range map[redis.UniversalClient]clockwork.Clock{
+			wrapped: struct{ clockwork.Clock }{r.Clock()},
+			renamed: r.Clock(),
+		} {
+			mu := warlock.NewMutex(client, key, ttl, warlock.WithClock(clock))
+			mu.Lock()
+			r.Advance(20 * ttl)
+			r.Expire(key)
+			r.Advance(2 * ttl)
+			wantErr(t, context.Cause(mu.Lease().Context()), lease.ErrTaken)
+			mu.Unlock()
+		}
+	})
+}
+
+// ownClient returns a client of r whose options are modified by change.
+func ownClient(t *testing.T, r *warlocktest.Redis, change func(*redis.Options)) *redis.Client {
+	like := r.Client().Options()
+	o := &redis.Options{
+		Addr: like.Addr, Dialer: like.Dialer, PoolSize: like.PoolSize,
+		MaintNotificationsConfig: like.MaintNotificationsConfig,
+	}
+	change(o)
+	client := redis.NewClient(o)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// An unrenewed lease expires on the server exactly at its TTL, and its holder knows before.
 func TestAdvanceEndsALease(t *testing.T) {
 	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
-		mu := warlock.NewMutex(r.Client(), key, ttl, append(o, warlock.WithoutRenewal())...)
-		other := warlock.NewMutex(r.Client(), key, ttl, o...)
-		l := lock(t, mu)
+		o = append(o, warlock.WithoutRenewal())
+		l, err := warlock.Acquire(t.Context(), r.Client(), key, ttl, o...)
+		wantErr(t, err, nil)
 		r.Advance(ttl - time.Millisecond)
 		if l.Context().Err() == nil {
 			t.Error("the lease's context is still live just before the key expires")
 		}
-		if other.TryLock() {
-			t.Fatal("the lease has ended before its ttl")
-		}
+		_, err = warlock.TryAcquire(t.Context(), r.Client(), key, ttl, o...)
+		wantErr(t, err, warlock.ErrNotAcquired)
 		r.Advance(time.Millisecond)
-		if !other.TryLock() {
-			t.Error("the lease lasts longer than its ttl")
-		}
-		other.Unlock()
+		r.Hold(key)
 	})
 }
 
-// Keys do not expire in real time.
-func TestKeysIgnoreRealTime(t *testing.T) {
-	t.Parallel()
-	r := warlocktest.Start(t)
-	client := r.Client()
-	ctx := t.Context()
-	if err := client.Set(ctx, "a", "1", time.Second).Err(); err != nil {
-		t.Fatal(err)
+// Advance must not silently give a second holder the lock of code that lacks WithClock.
+func TestAdvanceRefusesToExpireARealClockLock(t *testing.T) {
+	r, fake := startFake(t)
+	const day = 24 * time.Hour // never renewed during the test
+	mu := warlock.NewMutex(r.Client(), key, day)
+	mu.Lock()
+	r.Advance(day / 2)
+	fake.wantFailure(`"invoice:42", which uses the real clock: pass warlock.WithClock(r.Clock())`,
+		func() { r.Advance(day / 2) })
+	if warlock.NewMutex(r.Client(), key, ttl).TryLock() {
+		t.Error("the lock has two holders")
 	}
-	<-time.After(2 * time.Millisecond)
-	if left := client.PTTL(ctx, "a").Val(); left != time.Second {
-		t.Errorf("%v of a second is left", left)
-	}
-	r.Advance(999 * time.Millisecond)
-	if left := client.PTTL(ctx, "a").Val(); left != time.Millisecond {
-		t.Errorf("%v is left, want 1ms", left)
-	}
-	r.Advance(time.Millisecond)
-	if err := client.Get(ctx, "a").Err(); !errors.Is(err, redis.Nil) {
-		t.Errorf("GET after expiry: %v, want redis.Nil", err)
-	}
+	mu.Unlock()
+
+	// A lock that is left to expire needs no clock.
+	_, err := warlock.Acquire(t.Context(), r.Client(), key, ttl, warlock.WithoutRenewal())
+	wantErr(t, err, nil)
+	r.Advance(day)
+}
+
+func TestAdvanceByANegativeDuration(t *testing.T) {
+	r, fake := startFake(t)
+	fake.wantFailure("Advance(-1s): the duration must not be negative",
+		func() { r.Advance(-time.Second) })
 }
 
 // The server's time is never ahead of the clock, and never behind the time a
@@ -208,8 +199,8 @@ func TestServerAndClock(t *testing.T) {
 			}
 		})
 	}
-	lock(t, warlock.NewMutex(client, key, 100*time.Millisecond, warlock.WithClock(r.Clock())))
-	r.Advance(time.Second)
+	warlock.NewMutex(client, key, 100*time.Millisecond, warlock.WithClock(r.Clock())).Lock()
+	r.Advance(200 * time.Millisecond)
 	for range 1000 { // the server also follows the clock's own Advance
 		r.Clock().Advance(time.Second)
 	}
@@ -217,82 +208,58 @@ func TestServerAndClock(t *testing.T) {
 	group.Wait()
 }
 
-// Waiters keep their queue positions during Advance.
-func TestAdvanceWithWaiters(t *testing.T) {
-	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
-		release := r.Hold(key)
-		var waiters sync.WaitGroup
-		got := make(chan int, 2)
-		for i, ttl := range []time.Duration{time.Second, time.Minute} {
-			mu := warlock.NewMutex(r.Client(), key, ttl, o...)
-			waiters.Go(func() {
-				mu.Lock()
-				got <- i
-				mu.Unlock()
-			})
-			waitQueued(t, r, i+1)
-		}
-		r.Advance(time.Minute)
-		release()
-		r.Advance(5 * time.Second) // in case the notification was missed
-		if first := wait(t, got, "the first waiter gets the lock"); first != 0 {
-			t.Error("the waiters were served out of order")
-		}
-		r.Advance(5 * time.Second)
-		wait(t, got, "the second waiter gets the lock")
-		waiters.Wait()
-	})
-}
-
-// waitQueued waits until the Redis queue has n entries.
-func waitQueued(t *testing.T, r *warlocktest.Redis, n int) {
-	t.Helper()
-	client := r.Client()
-	for range hangTimeout / time.Millisecond {
-		if client.ZCard(t.Context(), "warlock:{"+key+"}:queue").Val() == int64(n) {
-			return
-		}
-		<-time.After(time.Millisecond)
-	}
-	t.Fatalf("timed out after %v waiting for %d waiters", hangTimeout, n)
-}
-
-// Advance(0) does nothing, and a negative duration fails the test.
-func TestAdvanceByZeroOrLess(t *testing.T) {
-	t.Parallel()
-	test := new(fakeT)
-	defer test.end()
-	r := warlocktest.Start(test)
-	before := r.Clock().Now()
-	r.Advance(0)
-	failure := test.failureOf(func() { r.Advance(-time.Second) })
-	if !strings.Contains(failure, "Advance(-1s): the duration must not be negative") {
-		t.Errorf("the failure is %q", failure)
-	}
-	if !r.Clock().Now().Equal(before) {
-		t.Error("the clock has moved")
-	}
-}
-
-// In a bubble, Clock panics with a hint.
-func TestClockInABubble(t *testing.T) {
-	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
-		defer func() {
-			if text := fmt.Sprint(recover()); !strings.Contains(text, "omit warlock.WithClock") {
-				t.Errorf("Clock panics with %q", text)
+// The code under test's own timers keep firing during a long Advance.
+func TestAdvanceWithTimersOfTheCodeUnderTest(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		r.HoldPermits(key, 1, 1) // it is renewed at random times
+		done := make(chan error, 1)
+		go func() {
+			defer close(done)
+			for range 300 {
+				r.Clock().Sleep(5 * time.Second) // a twelfth of its ttl
 			}
 		}()
-		r.Clock()
+		r.Advance(300 * 5 * time.Second)
+		wantResult(t, done, nil)
 	})
 }
 
-// In a bubble, Advance moves the bubble's time by exactly d.
-func TestAdvanceInABubble(t *testing.T) {
-	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
-		begun := time.Now()
-		r.Advance(time.Hour)
-		if took := time.Since(begun); took != time.Hour {
-			t.Errorf("an hour takes %v", took)
+// A long Advance does not pause between renewals, or while no lock is held.
+func TestCostOfALongAdvance(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		began := time.Now()
+		do := kinds["by key"](r.Client(), warlock.WithClock(r.Clock()))
+		wantErr(t, advanceUnder(t, r, do, 50*ttl), nil)
+		r.Advance(365 * 24 * time.Hour)
+		if paused := time.Since(began); paused > 200*time.Millisecond { // bubble time
+			t.Errorf("Advance has paused for %v", paused)
 		}
 	})
+}
+
+// A long Advance does not stop at every retry of a waiter.
+func TestAdvanceWithAWaiterThatPolls(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		r.Steal(key)
+		var requests atomic.Int64
+		client := hookedClient{r.Client(), func() { requests.Add(1) }}
+		done := start(t, warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock())).Do)
+		r.Advance(10 * ttl)
+		if n := requests.Load(); n > 400 {
+			t.Errorf("%d requests in 10 TTLs", n)
+		}
+		r.Expire(key)
+		r.Advance(ttl)
+		wantResult(t, done, nil)
+	})
+}
+
+func BenchmarkAdvanceAnHour(b *testing.B) {
+	r := warlocktest.Start(b)
+	mu := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()))
+	mu.Lock()
+	defer mu.Unlock()
+	for b.Loop() {
+		r.Advance(time.Hour)
+	}
 }

@@ -1,13 +1,28 @@
 package warlocktest_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/warlocktest"
 )
+
+// Hold keeps renewing the lock until it is released.
+func TestHold(t *testing.T) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+		release := r.Hold(key)
+		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
+		r.Advance(3 * time.Minute)
+		if mu.TryLock() {
+			t.Fatal("the lock is free")
+		}
+		release()
+		mu.Lock()
+		release() // leaves the next holder alone
+		wantErr(t, mu.UnlockContext(t.Context()), nil)
+	})
+}
 
 func TestHoldPermits(t *testing.T) {
 	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
@@ -54,35 +69,19 @@ func TestHoldShared(t *testing.T) {
 	})
 }
 
-func TestHoldPermitsAndHoldSharedFail(t *testing.T) {
-	t.Parallel()
-	test := new(fakeT)
-	defer test.end()
-	r := warlocktest.Start(test)
+// A hold fails immediately, and reports the call and the reason.
+func TestHoldFails(t *testing.T) {
+	r, fake := startFake(t)
 	r.HoldPermits(key, 2, 3)
 	for want, call := range map[string]func(){
+		`Hold("invoice:42"): the lock is held`:              func() { r.Hold(key) },
 		`HoldPermits("invoice:42", 2, 3): the lock is held`: func() { r.HoldPermits(key, 2, 3) },
 		`HoldShared("invoice:42"): the lock is held`:        func() { r.HoldShared(key) },
 		`0, 3): the number of permits must be`:              func() { r.HoldPermits(key, 0, 3) },
 		`4, 3): the number of permits must be`:              func() { r.HoldPermits(key, 4, 3) },
 	} {
-		if failure := test.failureOf(call); !strings.Contains(failure, want) {
-			t.Errorf("the failure is %q, want %q", failure, want)
-		}
+		fake.wantFailure(want, call)
 	}
-}
-
-// While Redis is down, release returns within a second.
-func TestReleaseWhileDown(t *testing.T) {
-	withBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
-		releases := []func(){r.Hold("a"), r.HoldShared("b"), r.HoldPermits("c", 3, 3)}
-		r.Down()
-		for i, release := range releases {
-			began := time.Now()
-			release()
-			if time.Since(began) > time.Second {
-				t.Errorf("release %d took %v", i, time.Since(began))
-			}
-		}
-	})
+	r.Down()
+	fake.wantFailure("call Up", func() { r.Hold("free") })
 }

@@ -1,7 +1,6 @@
 package warlocktest_test
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"os"
@@ -14,7 +13,7 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
-	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/warlocktest"
 )
 
 // TestMain runs the tests, and fails if a goroutine of a server, a client or a
@@ -59,43 +58,9 @@ func findTestGoroutine() string {
 	return ""
 }
 
-const (
-	key = "invoice:42"
-	ttl = 10 * time.Second
-)
-
-// wait receives from c, or fails the test after a timeout.
-func wait[T any](t *testing.T, c <-chan T, what string) (v T) {
-	t.Helper()
-	select {
-	case v = <-c:
-	case <-time.After(hangTimeout):
-		t.Fatalf("timed out after %v waiting until %s", hangTimeout, what)
-	}
-	return v
-}
-
-// lock locks m and returns its lease.
-func lock(t *testing.T, m *warlock.Mutex) *warlock.Lease {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	defer cancel()
-	if err := m.LockContext(ctx); err != nil {
-		t.Fatal(err)
-	}
-	return m.Lease()
-}
-
-// runAsync runs f in a goroutine and returns a channel of its error.
-func runAsync(f func() error) <-chan error {
-	c := make(chan error, 1)
-	go func() { c <- f() }()
-	return c
-}
-
 // A fakeT is a fake testing.TB that records failures and cleanups.
 type fakeT struct {
-	testing.TB // nil; only the methods below are called
+	testing.TB // nil in examples
 	cleanups   []func()
 	failure    string
 }
@@ -115,8 +80,16 @@ func (t *fakeT) end() {
 	}
 }
 
-// failureOf runs f and returns its Fatalf message, or "".
-func (t *fakeT) failureOf(f func()) string {
+// startFake starts a Redis that reports its failures to a fakeT.
+func startFake(t *testing.T) (*warlocktest.Redis, *fakeT) {
+	fake := &fakeT{TB: t}
+	t.Cleanup(fake.end)
+	return warlocktest.Start(fake), fake
+}
+
+// wantFailure checks that f calls Fatalf with a message that contains want.
+func (t *fakeT) wantFailure(want string, f func()) {
+	t.TB.Helper()
 	done := make(chan struct{})
 	t.failure = ""
 	go func() {
@@ -124,5 +97,7 @@ func (t *fakeT) failureOf(f func()) string {
 		f()
 	}()
 	<-done
-	return t.failure
+	if !strings.Contains(t.failure, want) {
+		t.Errorf("the failure is %q, want %q", t.failure, want)
+	}
 }

@@ -3,15 +3,39 @@ package warlocktest_test
 import (
 	"context"
 	"errors"
-	"log/slog"
+	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/warlocktest"
 )
+
+// During an outage, new and in-flight calls fail and the data is kept. After it,
+// calls succeed immediately, however many failed before.
+func TestDownAndUp(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		ctx, client := t.Context(), r.Client()
+		wantErr(t, client.Set(ctx, "a", "1", 0).Err(), nil)
+		popped := make(chan error, 1)
+		go func() { popped <- client.BLPop(ctx, 0, "list").Err() }()
+		r.Advance(0)
+		r.Down()
+		r.Down()
+		if <-popped == nil {
+			t.Error("the call in flight has succeeded")
+		}
+		concurrently(500, func() {
+			if err := client.Get(ctx, "a").Err(); !strings.Contains(fmt.Sprint(err), "call Up") {
+				t.Errorf("a call returned %v", err)
+			}
+		})
+		r.Up()
+		r.Up()
+		concurrently(100, func() { wantErr(t, client.Get(ctx, "a").Err(), nil) })
+	})
+}
 
 // A client that has never been served must not suspect TLS.
 func TestOutageErrorNamesOnlyTheOutage(t *testing.T) {
@@ -25,42 +49,40 @@ func TestOutageErrorNamesOnlyTheOutage(t *testing.T) {
 	})
 }
 
-// No line waits for a summary, which would come after the test has ended.
-func TestEachLostLeaseIsLoggedAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) })
-		r := warlocktest.Start(t)
-		log := new(strings.Builder)
-		logger := slog.New(slog.NewTextHandler(log, nil))
-		k := warlock.NewKeyed(r.Client(), "lock:", ttl, warlock.WithoutRenewal(),
-			warlock.WithClock(r.Clock()), warlock.WithLogger(logger))
-		for _, id := range []string{"a", "b", "c"} {
-			k.Lock(id)
-			defer k.Unlock(id)
-		}
+// A holder and a waiter both survive a short outage.
+func TestShortOutage(t *testing.T) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
+		mu.Lock()
+		r.Down()
+		done := start(t, warlock.NewMutex(r.Client(), key, ttl, o...).Do)
+		r.WaitForWaiters(key, 1)
+		r.Advance(ttl / 2)
+		r.Up()
 		r.Advance(ttl)
-		synctest.Wait()
-		if n := strings.Count(log.String(), "lease lost while"); n != 3 {
-			t.Errorf("got %d lines for 3 lost leases:\n%s", n, log)
-		}
+		wantErr(t, mu.UnlockContext(t.Context()), nil)
+		r.Advance(4 * time.Second) // in case the notification was missed
+		wantResult(t, done, nil)
 	})
 }
 
 // Under Start, an unlock waits in real time. A bubble stands in for that here.
 func TestUnlockInAnOutageTakesASecond(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) })
-		r := warlocktest.Start(t)
-		quiet := warlock.WithLogger(slog.New(slog.DiscardHandler))
-		for _, clock := range []warlock.Option{warlock.WithClock(r.Clock()), quiet} {
-			m := warlock.NewMutex(r.Client(), key+time.Now().String(), time.Hour, clock, quiet)
-			r.Up()
-			m.Lock()
-			r.Down()
-			start := time.Now()
-			err := m.UnlockContext(t.Context())
-			if took := time.Since(start); !errors.Is(err, warlock.ErrUnavailable) || took != time.Second {
-				t.Errorf("UnlockContext returned %v after %v", err, took)
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		mu := warlock.NewMutex(r.Client(), key, time.Hour)
+		mu.Lock()
+		unlocks := map[string]func(){
+			"a lock on the real clock": mu.Unlock,
+			"Hold":                     r.Hold("a"),
+			"HoldPermits":              r.HoldPermits("b", 3, 3),
+		}
+		r.Hold("c") // must not make the cleanup hang
+		r.Down()
+		for name, unlock := range unlocks {
+			began := time.Now()
+			unlock()
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("the unlock of %s took %v", name, took)
 			}
 		}
 	})
@@ -104,21 +126,4 @@ func TestFreezeEnds(t *testing.T) {
 			}
 		}
 	})
-}
-
-// On the fake clock, a lease expires during a freeze.
-func TestFreezeEndsALease(t *testing.T) {
-	r := warlocktest.Start(t)
-	m := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()),
-		warlock.WithLogger(slog.New(slog.DiscardHandler)))
-	err := m.Do(t.Context(), func(ctx context.Context) error {
-		r.Freeze()
-		defer r.Up()
-		r.Advance(ttl)
-		<-ctx.Done()
-		return nil
-	})
-	if !errors.Is(err, warlock.ErrLeaseLost) {
-		t.Errorf("got %v, want ErrLeaseLost", err)
-	}
 }

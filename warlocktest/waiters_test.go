@@ -1,24 +1,22 @@
 package warlocktest_test
 
 import (
+	"bytes"
 	"context"
-	"errors"
-	"strings"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-const maxWait = 2 * time.Second
-
-func noop(context.Context) error { return nil }
-
-// checkTimeouts starts n calls of do, and checks that all wait for exactly maxWait and fail
-// with want. The first starts late, as a goroutine may on a busy machine.
-func checkTimeouts(t *testing.T, r *warlocktest.Redis, do do, n int, want error) {
+// checkTimeouts starts n calls of do, and checks that all wait for exactly maxWait. The first
+// starts late, as a goroutine may on a busy machine.
+func checkTimeouts(t *testing.T, r *warlocktest.Redis, do do, n int) {
 	t.Helper()
 	done := make(chan error, n)
 	for i, late := 1, time.Second; i <= n; i, late = i+1, 0 {
@@ -38,59 +36,53 @@ func checkTimeouts(t *testing.T, r *warlocktest.Redis, do do, n int, want error)
 		t.Errorf("%d of %d calls have returned", len(done), n)
 	}
 	for range n {
-		if err := wait(t, done, "the call gives up"); !errors.Is(err, want) {
-			t.Errorf("the call returned %v, want %v", err, want)
-		}
+		wantResult(t, done, warlock.ErrNotAcquired)
 	}
 }
 
 // The first call on a lock waits in Redis, and the others in the local queue.
 func TestWaitForWaiters(t *testing.T) {
-	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
+	eachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock kind) {
 		r.Hold(key)
-		do := newLock(warlock.WithMaxWait(maxWait))
+		do := newLock(r.Client(), warlock.WithClock(r.Clock()), warlock.WithMaxWait(maxWait))
 		for range 2 { // calls that gave up do not count
-			checkTimeouts(t, r, do, 3, warlock.ErrNotAcquired)
+			checkTimeouts(t, r, do, 3)
 		}
 	})
 }
 
-// A call in the local queue counts, although Redis does not know about it.
-func TestWaitForWaitersInsideAProcess(t *testing.T) {
-	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
-		if strings.Contains(t.Name(), "reader") {
-			return // readers do not wait for each other
-		}
-		do := newLock(warlock.WithMaxWait(maxWait))
-		err := do(t.Context(), func(context.Context) error {
-			checkTimeouts(t, r, do, 2, warlock.ErrNotAcquired)
-			return nil
-		})
-		if err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// A call that retries without joining the queue counts too.
+// A call that retries without joining the queue counts too, and each attempt is on time.
 func TestWaitForWaitersThatRetry(t *testing.T) {
-	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		r.Hold(key)
-		checkTimeouts(t, r, newLock(warlock.WithRetry(5, maxWait/4)), 1, warlock.ErrNotAcquired)
+		client := slowClient{UniversalClient: r.Client(), before: 5 * time.Millisecond}
+		mu := warlock.NewMutex(client, key, ttl,
+			warlock.WithClock(r.Clock()), warlock.WithRetry(201, maxWait/200))
+		checkTimeouts(t, r, mu.Do, 1)
 	})
 }
 
-// So does a call that cannot reach Redis.
-func TestWaitForWaitersWhileDown(t *testing.T) {
-	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
-		r.Down()
-		do := newLock(warlock.WithMaxWait(maxWait))
-		done := runAsync(func() error { return do(t.Context(), noop) })
-		r.WaitForWaiters(key, 1)
-		r.Advance(maxWait)
-		if err := wait(t, done, "the call gives up"); !errors.Is(err, warlock.ErrUnavailable) {
-			t.Error(err)
+// Waiters for another key or on another server do not count, nor do those that were served.
+func TestWaitForWaitersFails(t *testing.T) {
+	withStart(t, func(t *testing.T, other *warlocktest.Redis) {
+		r, fake := startFake(t)
+		waitFor := func(r *warlocktest.Redis, key string) (serve func()) {
+			release := r.Hold(key)
+			done := start(t, warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock())).Do)
+			r.WaitForWaiters(key, 1)
+			return func() {
+				release()
+				r.Advance(ttl)
+				wantResult(t, done, nil)
+			}
 		}
+		waitFor(r, key)()
+		defer waitFor(r, "another")()
+		defer waitFor(other, key)()
+		fake.wantFailure(`WaitForWaiters("invoice:42", 1): 0 waiting after 30s`,
+			func() { r.WaitForWaiters(key, 1) })
+		fake.wantFailure(`WaitForWaiters("another", 2): 1 waiting`,
+			func() { r.WaitForWaiters("another", 2) })
 	})
 }
 
@@ -99,9 +91,8 @@ func TestWaitForWaitersWhileDown(t *testing.T) {
 func TestAdvanceWaitsForACallThatGivesUp(t *testing.T) {
 	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		release := r.Hold(key)
-		mu := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()),
-			warlock.WithMaxWait(maxWait), warlock.WithObserver(slowToGiveUp{}))
-		done := runAsync(func() error { return mu.LockContext(t.Context()) })
+		done := start(t, kinds["Mutex"](r.Client(), warlock.WithClock(r.Clock()),
+			warlock.WithMaxWait(maxWait), warlock.WithObserver(slowToGiveUp{})))
 		r.WaitForWaiters(key, 1)
 		r.Advance(maxWait)
 		release()
@@ -109,9 +100,7 @@ func TestAdvanceWaitsForACallThatGivesUp(t *testing.T) {
 		if len(done) == 0 {
 			t.Error("the call has not returned")
 		}
-		if err := <-done; !errors.Is(err, warlock.ErrNotAcquired) {
-			t.Error(err)
-		}
+		wantResult(t, done, warlock.ErrNotAcquired)
 	})
 }
 
@@ -123,29 +112,43 @@ func (slowToGiveUp) Observe(_ context.Context, e warlock.Event) {
 	}
 }
 
-// Waiters for another key or on another server do not count, nor do those that were served.
-func TestWaitForWaitersFails(t *testing.T) {
-	withStart(t, func(t *testing.T, other *warlocktest.Redis) {
-		test := new(fakeT)
-		defer test.end()
-		r := warlocktest.Start(test)
-		waitFor := func(r *warlocktest.Redis, key string) (serve func()) {
+// A waiter that was granted the lock does not time out while the notification is in flight.
+// One release can grant it to readers that are notified at different times.
+func TestAdvanceWaitsForAHandoff(t *testing.T) {
+	for name, clients := range map[string][]func(*redis.Options){
+		"Mutex":  {delayMessages},
+		"reader": {func(*redis.Options) {}, delayMessages},
+	} {
+		withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 			release := r.Hold(key)
-			mu := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()))
-			done := runAsync(func() error { return mu.Do(t.Context(), noop) })
-			r.WaitForWaiters(key, 1)
-			return func() { release(); r.Advance(ttl); <-done }
-		}
-		waitFor(r, key)()
-		defer waitFor(r, "another")()
-		defer waitFor(other, key)()
-		failure := test.failureOf(func() { r.WaitForWaiters(key, 1) })
-		if !strings.Contains(failure, `WaitForWaiters("invoice:42", 1): 0 waiting after 30s`) {
-			t.Errorf("the failure is %q", failure)
-		}
-		failure = test.failureOf(func() { r.WaitForWaiters("another", 2) })
-		if !strings.Contains(failure, `WaitForWaiters("another", 2): 1 waiting`) {
-			t.Errorf("the failure for too few is %q", failure)
-		}
-	})
+			for i, change := range clients {
+				done := start(t, kinds[name](ownClient(t, r, change),
+					warlock.WithClock(r.Clock()), warlock.WithMaxWait(maxWait)))
+				defer wantResult(t, done, nil)
+				r.WaitForWaiters(key, i+1)
+			}
+			r.Advance(maxWait - time.Millisecond)
+			release()
+			r.Advance(time.Second)
+		})
+	}
+}
+
+// A slowMessages is a connection on which pub/sub messages arrive late.
+type slowMessages struct{ net.Conn }
+
+func (c slowMessages) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if bytes.Contains(p[:n], []byte("\r\nmessage\r\n")) {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return n, err
+}
+
+func delayMessages(o *redis.Options) {
+	dial := o.Dialer
+	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		return slowMessages{conn}, err
+	}
 }

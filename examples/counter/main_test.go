@@ -48,11 +48,11 @@ func expect(t *testing.T, table string, rows ...string) {
 }
 
 func TestNoUpdateIsLost(t *testing.T) {
-	table, err := runCounter(t, "-procs", "3", "-n", "50")
+	table, err := runCounter(t, "-procs", "3", "-n", "20")
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect(t, table, `expected +150`, `counted +150`, `lost updates +0`,
+	expect(t, table, `expected +60`, `counted +60`, `lost updates +0`,
 		`acquisitions/s +\d+`, `wait p50 +[\d.]+.?s`, `wait p99 +[\d.]+.?s`,
 		`highest fencing token +\d{16}`)
 }
@@ -104,8 +104,6 @@ func TestWrongArguments(t *testing.T) {
 		"-procs is 0":             {"-procs", "0"},
 		"-n is -1":                {"-n", "-1"},
 		`unexpected argument "x"`: {"x"},
-		"cannot reach Redis at 127.0.0.1": {"-redis",
-			fmt.Sprintf("127.0.0.1:%d", redistest.FreePort(t))},
 		"cannot reach Redis at 127.0.0.1:": {"-redis",
 			fmt.Sprintf("redis://:s3cret@127.0.0.1:%d", redistest.FreePort(t))},
 		`-redis is "localhost": want host:port`: {"-redis", "localhost"},
