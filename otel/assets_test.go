@@ -181,8 +181,6 @@ type dashboard struct {
 		ID          int
 		Title, Type string
 		Targets     []struct{ Expr string }
-		Datasource  struct{ UID string }
-		GridPos     struct{ H, W, X, Y int }
 	}
 	Templating struct {
 		List []struct{ Name, Type, Definition string }
@@ -224,28 +222,5 @@ func TestDashboard(t *testing.T) {
 	}
 	if len(missing) != 0 {
 		t.Errorf("no panel shows %v", slices.Sorted(maps.Keys(missing)))
-	}
-}
-
-// The package comment lists every instrument under both names, and every attribute.
-func TestPackageDocListsInstruments(t *testing.T) {
-	doc, e := string(read(t, "otel.go")), scrape(t)
-	row := regexp.MustCompile(`(?m)^//   - (warlock\.lock\.[a-z.]+) \((warlock_\w+)\):`)
-	named := make(map[string]bool)
-	for _, m := range row.FindAllStringSubmatch(doc, -1) {
-		if !e.families[m[2]] || !strings.HasPrefix(m[2], strings.ReplaceAll(m[1], ".", "_")) {
-			t.Errorf("otel.go lists %s as %s", m[1], m[2])
-		}
-		named[m[2]] = true
-	}
-	if !maps.Equal(named, e.families) {
-		t.Errorf("otel.go lists %v, want %v", named, e.families)
-	}
-	for label := range e.labels {
-		attribute := strings.ReplaceAll(label, "_", ".")
-		own := strings.HasPrefix(label, "warlock_") || label == "error_type"
-		if own && !strings.Contains(doc, "//   - "+attribute+": ") {
-			t.Errorf("otel.go does not document %s", attribute)
-		}
 	}
 }

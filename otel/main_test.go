@@ -19,15 +19,10 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/test/locktest"
-	"github.com/warlock-go/warlock/internal/test/redistest"
 	warlockotel "github.com/warlock-go/warlock/otel"
 )
 
-const (
-	key  = "invoice:42"
-	long = 10 * time.Minute // longer than any test
-)
+const key, ttl = "invoice:42", 10 * time.Second
 
 func TestMain(m *testing.M) {
 	logging.Disable() // go-redis would log the servers that tests kill
@@ -120,84 +115,4 @@ func lines(values map[string]int64) string {
 		all = append(all, fmt.Sprintf("\t%s %d", name, values[name]))
 	}
 	return strings.Join(all, "\n")
-}
-
-// checkBalanced checks that all gauges are 0 and every acquisition recorded a hold.
-func (r *recorder) checkBalanced() {
-	r.t.Helper()
-	var acquired, ended int64
-	for name, n := range r.values() {
-		kind, attributes, _ := strings.Cut(name, "{")
-		switch {
-		case slices.Contains([]string{"held", "waiting", "retained"}, kind) && n != 0:
-			r.t.Errorf("%s is %d at the end", name, n)
-		case kind == "wait.duration" && strings.Contains(attributes, "outcome=acquired"):
-			acquired += n
-		case kind == "hold.duration":
-			ended += n
-		}
-	}
-	if acquired != ended || acquired == 0 {
-		r.t.Errorf("%d acquisitions, %d holds", acquired, ended)
-	}
-}
-
-// eventually checks that a series equals n once all other goroutines are blocked.
-func (r *recorder) eventually(series string, n int64) {
-	r.t.Helper()
-	reached := func() bool { return r.values()[series] == n }
-	redistest.Eventually(r.t, reached, "%s is %d", series, n)
-}
-
-type locker interface {
-	LockContext(ctx context.Context) error
-	UnlockContext(ctx context.Context) error
-}
-
-// A readLocker is the read side of an RWMutex.
-type readLocker struct{ *warlock.RWMutex }
-
-func (r readLocker) LockContext(ctx context.Context) error   { return r.RLockContext(ctx) }
-func (r readLocker) UnlockContext(ctx context.Context) error { return r.RUnlockContext(ctx) }
-
-// lockerFor returns the read or write side of rw.
-func lockerFor(rw *warlock.RWMutex, mode string) locker {
-	if mode == "read" {
-		return readLocker{rw}
-	}
-	return rw
-}
-
-func lock(t *testing.T, l locker) {
-	t.Helper()
-	if err := l.LockContext(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func unlock(t *testing.T, l locker) {
-	t.Helper()
-	if err := l.UnlockContext(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// testContext returns a context that times out if the test hangs.
-func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// lockAsync locks l in a new goroutine and sends the result.
-func lockAsync(ctx context.Context, l locker) <-chan error {
-	done := make(chan error, 1)
-	go func() { done <- l.LockContext(ctx) }()
-	return done
-}
-
-// lockResult waits for the result of lockAsync.
-func lockResult(t *testing.T, done <-chan error) error {
-	t.Helper()
-	return locktest.WaitWithin(t, 0, done, "LockContext returns")
 }

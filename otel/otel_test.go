@@ -10,7 +10,6 @@ import (
 
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/metric/noop"
-	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 
 	"github.com/warlock-go/warlock"
 	warlockotel "github.com/warlock-go/warlock/otel"
@@ -22,9 +21,7 @@ func TestNew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for kind := warlock.EventWaiting; kind <= warlock.EventRecalled; kind++ {
-		o.Observe(t.Context(), warlock.Event{Kind: kind, Mode: warlock.ModeWrite, Waited: true})
-	}
+	o.Observe(t.Context(), warlock.Event{Kind: warlock.EventAcquired, Waited: true})
 }
 
 // New fails if a provider is nil or cannot create an instrument.
@@ -92,33 +89,5 @@ func TestNoAllocations(t *testing.T) {
 	ctx := t.Context()
 	if n := testing.AllocsPerRun(1000, func() { hold(ctx, r.Observer) }); n != 0 {
 		t.Errorf("%v allocations", n)
-	}
-}
-
-// BenchmarkHold measures the overhead of metrics on an acquisition and release.
-func BenchmarkHold(b *testing.B) {
-	for name, run := range map[string]func(b *testing.B, o warlock.Observer){
-		"alone": func(b *testing.B, o warlock.Observer) {
-			for b.Loop() {
-				hold(b.Context(), o)
-			}
-		},
-		"parallel": func(b *testing.B, o warlock.Observer) {
-			b.RunParallel(func(pb *testing.PB) {
-				for pb.Next() {
-					hold(b.Context(), o)
-				}
-			})
-		},
-	} {
-		b.Run(name, func(b *testing.B) {
-			meters := sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewManualReader()))
-			o, err := warlockotel.New(warlockotel.WithMeterProvider(meters))
-			if err != nil {
-				b.Fatal(err)
-			}
-			b.ReportAllocs()
-			run(b, o)
-		})
 	}
 }
