@@ -36,17 +36,9 @@ func (d deployment) flush() {
 	}
 }
 
-// This test runs in real time because an AutoPipeliner cannot run in a synctest
-// bubble. TestOnACluster and TestBehindSentinel repeat it.
-func TestEveryCallWithAPrefix(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	d := deployment{[]*redistest.Server{s}, func() redis.UniversalClient { return s.Client() }}
-	d.everyCallWithAPrefix(t, "app[1]:", "%s:%d")
-}
-
 // everyCallWithAPrefix tests each kind of client that adds prefix to keys. format
-// builds a key from a name and a number. Leases use a fake clock and a long TTL.
+// builds a key from a name and a number. Leases use a fake clock and a long TTL. It is
+// the only such test of an AutoPipeliner, which cannot run in a synctest bubble.
 func (d deployment) everyCallWithAPrefix(t *testing.T, prefix, format string) {
 	for name, variant := range redistest.Variants {
 		t.Run(name, func(t *testing.T) {
@@ -122,9 +114,7 @@ func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format str
 	first := warlock.NewKeyed(one, "k:", locktest.LongTTL, warlock.WithClock(clock))
 	second := warlock.NewKeyed(other, "k:", locktest.LongTTL)
 	unlock, err := first.LockAll(ctx, keys[:12]...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	inBatches(t, "lock", keys[12:], func(id string) error { return first.LockContext(ctx, id) })
 	var leases []*warlock.Lease
 	for _, id := range keys {
@@ -145,17 +135,13 @@ func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format str
 	})
 	unlock()
 	inBatches(t, "unlock", keys[12:], func(id string) error { return first.UnlockContext(ctx, id) })
-	if err := locktest.Wait(t, waited, "the other process has had the locks"); err != nil {
-		t.Fatal(err)
-	}
+	must(t, locktest.Wait(t, waited, "the other process has had the locks"))
 }
 
 func listed(t *testing.T, client redis.UniversalClient, pattern string) (keys []string) {
 	t.Helper()
 	for status, err := range warlock.List(t.Context(), client, pattern) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		keys = append(keys, status.Key)
 	}
 	slices.Sort(keys)
@@ -203,9 +189,7 @@ func othersWithAPrefix(t *testing.T, one, other redis.UniversalClient, format st
 		})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	locktest.RUnlock(t, rw)
 	locktest.Unlock(t, retained)
 	id := m.Lease().ID()

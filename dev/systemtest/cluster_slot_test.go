@@ -74,9 +74,7 @@ func (d deployment) waitInMovingSlot(t *testing.T) {
 	done := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
 	redistest.Eventually(t, func() bool { return attempts.Load() > 2 }, "the waiter retries")
 	d.stabilize()
-	if err := locktest.Wait(t, done, "LockContext returns"); err != nil {
-		t.Fatal(err)
-	}
+	must(t, locktest.Wait(t, done, "LockContext returns"))
 	locktest.Unlock(t, m)
 }
 

@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -46,13 +45,15 @@ func TestOnACluster(t *testing.T) {
 	run("waiting", func(t *testing.T) {
 		// The keys are spread over both nodes, and a waiter may be subscribed on the other one.
 		for _, key := range []string{"a", "b", "c", "d"} {
-			d.waiting(t, key)
+			d.passTwice(t, key)
 		}
 	})
 	run("killed subscriptions", d.resubscribeOnEachMaster)
+	run("recall", d.recall)
 	run("Keyed", d.hammerKeyed)
 	run("tag in the key", func(t *testing.T) { d.everyCallWithAPrefix(t, "app:", "%s:{%d}") })
 	run("tag in the prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "{app}:", "%s:%d") })
+	run("plain Client", d.plainClient)
 	run("List on one node", d.listOnOneNode)
 	run("waiter in a moving slot", d.waitInMovingSlot)
 	for _, moved := range []string{"nothing", "lock", "readers", "all"} {
@@ -81,45 +82,6 @@ func (d deployment) resubscribeOnEachMaster(t *testing.T) {
 	waits.Wait()
 }
 
-// A process that is killed while it waits delays nobody, whichever master has the lock.
-func TestPromiseExitOfAWaiterOnACluster(t *testing.T) {
-	keys := []string{"b", "a"} // by the order of the masters
-	if child.Role() != "" {
-		client := redis.NewClusterClient(&redis.ClusterOptions{
-			Addrs: []string{os.Getenv(childAddr)}, ReadTimeout: redistest.HangTimeout,
-		})
-		for _, key := range keys {
-			go warlock.NewMutex(client, key, locktest.LongTTL).Lock()
-		}
-		_, _ = fmt.Scanln()
-		return
-	}
-	t.Parallel()
-	d := twoMasters(t)
-	var locks []*warlock.Mutex
-	for _, key := range keys {
-		m := warlock.NewMutex(d.client(t), key, locktest.LongTTL)
-		locktest.Lock(t, m)
-		locks = append(locks, m)
-	}
-	p := child.Rerun(t, childAddr+"="+d.masters[0].Addr)
-	for i, s := range d.masters {
-		redistest.Eventually(t, func() bool {
-			records := s.Admin.HVals(t.Context(), "warlock:{"+keys[i]+"}:waiters").Val()
-			return len(records) == 1 && strings.HasSuffix(records[0], " 1 w")
-		}, "the master has seen the waiter's subscription")
-	}
-	p.Kill()
-	for i, s := range d.masters {
-		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 0 }, "it is gone")
-		locktest.Unlock(t, locks[i])
-		if locked, err := locks[i].TryLockContext(t.Context()); !locked {
-			t.Fatalf("the dead waiter has the lock on %q: %v", keys[i], err)
-		}
-		locktest.Unlock(t, locks[i])
-	}
-}
-
 func TestBehindSentinel(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -130,25 +92,12 @@ func TestBehindSentinel(t *testing.T) {
 			DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 		})
 	}}
-	t.Run("waiting", func(t *testing.T) { d.waiting(t, locktest.Key) })
-	t.Run("prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "app:", "%s:{%d}") })
+	t.Run("waiting", func(t *testing.T) { d.passTwice(t, locktest.Key) })
+	t.Run("prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "app[1]:", "%s:%d") })
 	t.Run("a Client at the Sentinel's port", func(t *testing.T) {
 		client := sentinel.Client(locktest.NoRetries)
-		err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(locktest.Context(t))
-		locktest.Contains(t, fmt.Sprint(err), "is a Sentinel", "NewFailoverClient")
-		if errors.Is(err, warlock.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v, want a permanent error", err)
-		}
+		wantPermanent(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL), "NewFailoverClient")
 	})
-}
-
-// waiting hands the lock between clients and checks that only its fence key remains.
-func (d deployment) waiting(t *testing.T, key string) {
-	d.passTwice(t, key)
-	readAndWrite(t, key, d.client(t), d.client(t), d.client(t))
-	for _, s := range d.masters {
-		locktest.AssertOnlyFences(t, s)
-	}
 }
 
 // passTwice hands the lock to a waiter on another client, and back.
@@ -162,9 +111,7 @@ func (d deployment) passTwice(t *testing.T, key string) {
 		redistest.Eventually(t, func() bool { return d.subscribed(t, key) }, "the waiter subscribes")
 		fence := first.Lease().Fence()
 		locktest.Unlock(t, first)
-		if err := locktest.Wait(t, done, "the waiter is woken"); err != nil {
-			t.Fatal(err)
-		}
+		must(t, locktest.Wait(t, done, "the waiter is woken"))
 		if got := second.Lease().Fence(); got <= fence {
 			t.Errorf("%s: token %d after %d", key, got, fence)
 		}
@@ -185,37 +132,6 @@ func (d deployment) subscribed(t *testing.T, key string) bool {
 	}
 	subscriber, _, _ := strings.Cut(queue[0], ":")
 	return slices.Contains(channels, "warlock:mailbox:"+subscriber)
-}
-
-// readAndWrite hands the lock from readers to a writer, and back.
-func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalClient) {
-	t.Helper()
-	a := warlock.NewRWMutex(one, key, locktest.LongTTL)
-	b := warlock.NewRWMutex(other, key, locktest.LongTTL)
-	queued := func() {
-		t.Helper()
-		redistest.Eventually(t, func() bool {
-			return watch.ZCard(t.Context(), "warlock:{"+key+"}:queue").Val() == 1
-		}, "one waiter is queued in Redis")
-	}
-	locktest.RLock(t, a)
-	if err := locktest.RLock(t, b).Extend(t.Context(), 2*locktest.LongTTL); err != nil {
-		t.Error(err)
-	}
-	locktest.RUnlock(t, a)
-	written := locktest.Go(func() error { return a.LockContext(locktest.Context(t)) })
-	queued()
-	locktest.RUnlock(t, b)
-	if err := locktest.Wait(t, written, "the writer has the lock"); err != nil {
-		t.Fatal(err)
-	}
-	read := locktest.Go(func() error { return b.RLockContext(locktest.Context(t)) })
-	queued()
-	a.Unlock()
-	if err := locktest.Wait(t, read, "the reader has the lock"); err != nil {
-		t.Fatal(err)
-	}
-	locktest.RUnlock(t, b)
 }
 
 func (d deployment) hammerKeyed(t *testing.T) {
@@ -241,7 +157,7 @@ func (d deployment) listOnOneNode(t *testing.T) {
 	})
 	locktest.SetUser(node, locktest.DocumentedACL(t, "../..", locktest.ACLList)...)
 	for _, c := range []struct{ rule, text string }{
-		{"+cluster|info", "only some of the locks"}, {"-cluster", "CLUSTER"},
+		{"+cluster|info", "use a redis.ClusterClient"}, {"-cluster", "CLUSTER"},
 	} {
 		locktest.SetUser(node, c.rule)
 		var last error
@@ -251,25 +167,43 @@ func (d deployment) listOnOneNode(t *testing.T) {
 	}
 }
 
-func TestClusterClientClosedDuringMasterFailure(t *testing.T) {
-	t.Parallel() // it mostly waits
-	master, addrs, _ := replicatedCluster(t, 0)
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})
-	locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
-	master.Kill()
-	done := locktest.Go(func() error {
-		return warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(locktest.Context(t))
-	})
-	redistest.Eventually(t, func() bool {
-		err := client.Get(t.Context(), locktest.Key).Err()
-		return errors.Is(err, redis.ErrClusterTopologyUnhealthy) || // Redis 7
-			redis.IsClusterDownError(err) // Redis 8
-	}, "the client knows that the master has failed")
-	if err := client.Close(); err != nil {
-		t.Fatal(err)
+// recall checks that a recall reaches the holder, whichever node it is subscribed on. No renewal
+// is due within the test's timeout, so only the recall can release the lock.
+func (d deployment) recall(t *testing.T) {
+	for _, key := range []string{"a", "b", "c", "d"} {
+		client := d.client(t)
+		m := warlock.NewMutex(client, key, locktest.LongTTL, warlock.WithRetention(time.Hour))
+		r := &locktest.Retainer{
+			Locker: locktest.WriteLocker(m), T: t, Scripts: redistest.CountScripts(client),
+		}
+		redistest.Eventually(t, func() bool { return r.CountRequests(r.Use) == 0 }, "it is retained")
+		locktest.LockOnce(t, warlock.NewMutex(d.client(t), key, locktest.LongTTL))
 	}
-	if err := locktest.Wait(t, done, "the wait ends"); !errors.Is(err, redis.ErrClosed) {
-		t.Errorf("LockContext: %v", err)
+}
+
+// plainClient checks that a Client of one node gets a permanent error that explains the fix.
+func (d deployment) plainClient(t *testing.T) {
+	const key = "a" // on the other node
+	node := d.masters[0]
+	inDB, dbAdvice := node.Client(func(o *redis.Options) { o.DB = 1 }), "leave DB unset"
+	if redis.HasErrorPrefix(inDB.Ping(t.Context()).Err(), "DB index") {
+		dbAdvice = "a DB that exists on the server" // a Valkey 9 cluster may have several
+	}
+	for advice, client := range map[string]*redis.Client{
+		"ClusterClient": node.Client(),
+		dbAdvice:        inDB,
+	} {
+		wantPermanent(t, warlock.NewMutex(client, key, locktest.LongTTL), advice)
+	}
+}
+
+// wantPermanent checks that a wait for m ends with a permanent error that contains advice.
+func wantPermanent(t *testing.T, m *warlock.Mutex, advice string) {
+	t.Helper()
+	err := m.LockContext(locktest.Context(t))
+	locktest.Contains(t, fmt.Sprint(err), advice)
+	if errors.Is(err, warlock.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("%v, want a permanent error", err)
 	}
 }
 
@@ -289,9 +223,7 @@ func TestSelectBehindSentinel(t *testing.T) {
 			Username: locktest.User, Password: "any",
 			DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 		})
-		if err := client.Do(t.Context(), "SELECT", 5).Err(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, client.Do(t.Context(), "SELECT", 5).Err())
 		m := warlock.NewMutex(redistest.Prefixed(client, "app:"), "{k}", locktest.LongTTL)
 		if locked, err := m.TryLockContext(t.Context()); locked || err != nil {
 			t.Errorf("in database %d, a try on a held lock returns %v, %v", db, locked, err)

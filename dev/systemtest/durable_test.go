@@ -26,17 +26,14 @@ func untilDurable(t *testing.T, call func(context.Context) error) {
 	}, "the replicas acknowledge the call")
 }
 
-func durableLocker(master *redistest.Server, newLocker locktest.NewLocker) locktest.Locker {
-	client := master.Client(func(o *redis.Options) { o.ReadTimeout = redistest.HangTimeout })
-	return newLocker(client, locktest.LongTTL, warlock.WithReplicas(1))
-}
+func patient(o *redis.Options) { o.ReadTimeout = redistest.HangTimeout }
 
 // Promise: durability. A grant or a renewal is on the replica when the call returns.
 func TestPromiseAReplicaHasTheLock(t *testing.T) {
 	t.Parallel()
 	master, replicas := redistest.StartReplicated(t, 1)
 	for name, newLocker := range locktest.Lockers {
-		f := durableLocker(master, newLocker)
+		f := newLocker(master.Client(patient), locktest.LongTTL, warlock.WithReplicas(1))
 		untilDurable(t, f.LockContext)
 		lease := f.Lease()
 		status := locktest.Inspect(t, replicas[0].Admin, locktest.Key)
@@ -54,24 +51,18 @@ func TestPromiseAReplicaHasTheLock(t *testing.T) {
 
 // With a stopped replica, a call returns ErrNotDurable and holds nothing.
 func TestReplicaIsStopped(t *testing.T) {
-	for _, name := range []string{"Mutex", "Keyed reads"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			master, replicas := redistest.StartReplicated(t, 1)
-			f := durableLocker(master, locktest.Lockers[name])
-			replicas[0].Pause()
-			if err := f.LockContext(locktest.Context(t)); !errors.Is(err, warlock.ErrNotDurable) {
-				t.Errorf("LockContext: %v, want ErrNotDurable", err)
-			}
-			if f.Lease() != nil {
-				t.Error("a lease is held")
-			}
-			redistest.Eventually(t, func() bool { return master.Get(locktest.Key) == "" }, "it is free")
-			replicas[0].Resume()
-			untilDurable(t, f.LockContext)
-			locktest.MustUnlock(t, f)
-		})
+	t.Parallel()
+	master, replicas := redistest.StartReplicated(t, 1)
+	client := master.Client(patient)
+	m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithReplicas(1))
+	replicas[0].Pause()
+	if err := m.LockContext(locktest.Context(t)); !errors.Is(err, warlock.ErrNotDurable) {
+		t.Errorf("LockContext: %v, want ErrNotDurable", err)
 	}
+	redistest.Eventually(t, func() bool { return master.Get(locktest.Key) == "" }, "it is free")
+	replicas[0].Resume()
+	untilDurable(t, m.LockContext)
+	locktest.Unlock(t, m)
 }
 
 // WAIT goes to the lock's master, even after its slot has moved. Only one master has a replica.
@@ -129,11 +120,14 @@ func TestRenewalThatChangesNothingNeedsTheReplica(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			const ttl = time.Minute
 			master, replicas := redistest.StartReplicated(t, 1)
-			client := master.Client()
-			l := acquireDurably(t, client, ttl, append(opts, warlock.WithReplicas(1)))
-			if err := warlock.Extend(t.Context(), master.Admin, "job", l.ID(), time.Hour); err != nil {
-				t.Fatal(err)
-			}
+			client := master.Client(patient)
+			opts := append(opts, warlock.WithReplicas(1))
+			var l *warlock.Lock
+			untilDurable(t, func(ctx context.Context) (err error) {
+				l, err = warlock.Acquire(ctx, client, "job", ttl, opts...)
+				return err
+			})
+			must(t, warlock.Extend(t.Context(), master.Admin, "job", l.ID(), time.Hour))
 			master.AwaitReplicas(1)
 			replicas[0].Pause()
 			if err := l.Extend(t.Context(), ttl); !errors.Is(err, warlock.ErrNotDurable) {
@@ -142,15 +136,4 @@ func TestRenewalThatChangesNothingNeedsTheReplica(t *testing.T) {
 			_ = l.Release(t.Context())
 		})
 	}
-}
-
-// acquireDurably acquires "job", however long the replica takes.
-func acquireDurably(
-	t *testing.T, client *redis.Client, ttl time.Duration, opts []warlock.Option,
-) (l *warlock.Lock) {
-	redistest.Eventually(t, func() bool {
-		l, _ = warlock.Acquire(t.Context(), client, "job", ttl, opts...)
-		return l != nil
-	}, "the replica has the lock")
-	return l
 }

@@ -1,12 +1,16 @@
 package systemtest
 
 import (
+	"context"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -32,9 +36,7 @@ func startFailoverScript(t *testing.T, sentinel *redistest.Server, tries string)
 	t.Helper()
 	redistest.Require(t, "redis-cli")
 	page, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	match := regexp.MustCompile("(?s)### A planned failover\n.*?```sh\n(.*?)```").FindSubmatch(page)
 	if match == nil {
 		t.Fatal("operations.md has no script for a planned failover")
@@ -115,13 +117,51 @@ func testPlannedFailover(t *testing.T, opts []warlock.Option) {
 	if next < 0 {
 		t.Fatal("there is no master")
 	}
-	wantLeases(t, replicas[next], leases)
+	for key, id := range leases.Range {
+		if got := replicas[next].Get(key.(string)); got != id {
+			t.Fatalf("the new master has %q for %s, want %q", got, key, id)
+		}
+	}
 	locktest.Unlock(t, holder)
 	if id := replicas[next].Get(locktest.Key); id != "" {
 		t.Errorf("the release was lost: the new master has %s", id)
 	}
 	// The old master takes part in replication again, so its pause has ended.
 	replicas[next].AwaitReplicas(len(replicas))
+}
+
+// underLoad calls event while goroutines acquire new locks, half of them
+// through a Keyed. It returns the lease IDs of all acquired locks, by key.
+func underLoad(
+	t *testing.T, event func(), client redis.UniversalClient, opts ...warlock.Option,
+) (leases *sync.Map) {
+	const goroutines, enough = 16, 200
+	ctx, cancel := context.WithCancel(t.Context())
+	var group sync.WaitGroup
+	defer group.Wait()
+	defer cancel()
+	leases = new(sync.Map)
+	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opts...)
+	var last, acquired atomic.Int64
+	for g := range goroutines {
+		group.Go(func() {
+			for ctx.Err() == nil {
+				id := fmt.Sprint(last.Add(1))
+				f := locktest.KeyedWriteLocker(k, id)
+				if g%2 == 0 {
+					m := warlock.NewMutex(client, locktest.Prefix+id, locktest.LongTTL, opts...)
+					f = locktest.WriteLocker(m)
+				}
+				if f.LockContext(ctx) == nil {
+					leases.Store(locktest.Prefix+id, f.Lease().ID())
+					acquired.Add(1)
+				}
+			}
+		})
+	}
+	redistest.Eventually(t, func() bool { return acquired.Load() >= enough }, "locks are acquired")
+	event()
+	return leases
 }
 
 // wantFailure waits for script to fail with message.

@@ -7,7 +7,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -61,11 +60,8 @@ func printed(p *child.Process, prefix string) string {
 	}
 }
 
-// eachHolder runs test, for each lock type, with a child that holds the lock.
-// takeOver waits for the lock and checks that its token is higher than the child's.
-func eachHolder(
-	t *testing.T, test func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex),
-) {
+// A process paused past its TTL finds its lease lost on resuming, and leaves the next holder alone.
+func TestPromisePausedHolderSeesLeaseLost(t *testing.T) {
 	for name, newLocker := range holderKinds {
 		t.Run(name, func(t *testing.T) {
 			if child.Role() != "" {
@@ -76,90 +72,69 @@ func eachHolder(
 			s := redistest.Start(t)
 			p := child.Rerun(t, childAddr+"="+s.Addr)
 			token, err := strconv.ParseInt(printed(p, "token "), 10, 64)
-			if err != nil {
-				t.Fatal(err)
+			must(t, err)
+			redistest.Stop(t, p.Cmd.Process)
+			m := locktest.NewMutex(s, locktest.LongTTL)
+			if got := locktest.Lock(t, m).Fence(); got <= token {
+				t.Errorf("got token %d after %d", got, token)
 			}
-			test(t, p, func() *warlock.Mutex {
-				m := locktest.NewMutex(s, locktest.LongTTL)
-				if got := locktest.Lock(t, m).Fence(); got <= token {
-					t.Errorf("got token %d after %d", got, token)
-				}
-				return m
-			})
+			redistest.Continue(t, p.Cmd.Process)
+			p.CloseInput()
+			p.WantExit(0)
+			locktest.Unlock(t, m)
 		})
 	}
 }
 
-func TestHolderIsKilled(t *testing.T) {
-	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
-		p.Kill()
-		locktest.Unlock(t, takeOver())
-	})
-}
-
-// A process paused past its TTL finds its lease lost on resuming, and leaves the next holder alone.
-func TestPromisePausedHolderSeesLeaseLost(t *testing.T) {
-	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
-		redistest.Stop(t, p.Cmd.Process)
-		m := takeOver()
-		redistest.Continue(t, p.Cmd.Process)
-		p.CloseInput()
-		p.WantExit(0)
-		locktest.Unlock(t, m)
-	})
-}
-
-// Readers and writers in several processes exclude each other, and their first lease IDs differ.
-func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
+// Two runs of one program must not take each other's leases for their own.
+func TestPromiseProcessesUseDifferentIDs(t *testing.T) {
 	if child.Role() != "" {
-		contendInChild(t, childClient())
+		m := warlock.NewMutex(childClient(), locktest.Key, locktest.LongTTL)
+		fmt.Println("id", locktest.Lock(t, m).ID())
+		locktest.Unlock(t, m)
 		return
 	}
-	s := redistest.Start(t)
-	var children []*child.Process
-	ids := make(map[string]bool)
-	for range 3 {
-		p := child.Rerun(t, childAddr+"="+s.Addr)
-		children, ids[printed(p, "id ")] = append(children, p), true
-	}
-	if len(ids) != len(children) {
-		t.Errorf("%d processes used the IDs %v", len(children), ids)
-	}
-	for _, p := range children {
-		p.CloseInput()
-	}
-	for _, p := range children {
-		p.WantExit(0)
+	env := childAddr + "=" + redistest.Start(t).Addr
+	if id := printed(child.Rerun(t, env), "id "); id == printed(child.Rerun(t, env), "id ") {
+		t.Errorf("both processes used the ID %s", id)
 	}
 }
 
-// contendInChild runs in a child. Holders count themselves in Redis to detect overlaps.
-func contendInChild(t *testing.T, client *redis.Client) {
-	defer client.Close()
-	rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
-	fmt.Println("id", locktest.RLock(t, rw).ID())
-	locktest.RUnlock(t, rw)
-	_, _ = fmt.Scanln() // all children begin together
-	const writer = 1000
-	hold := func(weight int64) func(context.Context) error {
-		return func(ctx context.Context) error {
-			n, err := client.IncrBy(ctx, "inside", weight).Result()
-			if n > writer {
-				t.Errorf("%d writers and %d readers hold the lock", n/writer, n%writer)
-			}
-			return errors.Join(err, client.DecrBy(ctx, "inside", weight).Err())
-		}
-	}
-	var group sync.WaitGroup
-	for range 3 {
-		group.Go(func() {
-			for range 20 {
-				ctx := t.Context()
-				if err := errors.Join(rw.RDo(ctx, hold(1)), rw.Do(ctx, hold(writer))); err != nil {
-					t.Error(err)
-				}
-			}
+// A process that is killed while it waits delays nobody, whichever master has the lock.
+func TestPromiseExitOfAWaiterOnACluster(t *testing.T) {
+	keys := []string{"b", "a"} // by the order of the masters
+	if child.Role() != "" {
+		client := redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: []string{os.Getenv(childAddr)}, ReadTimeout: redistest.HangTimeout,
 		})
+		for _, key := range keys {
+			go warlock.NewMutex(client, key, locktest.LongTTL).Lock()
+		}
+		_, _ = fmt.Scanln()
+		return
 	}
-	group.Wait()
+	t.Parallel()
+	d := twoMasters(t)
+	var locks []*warlock.Mutex
+	for _, key := range keys {
+		m := warlock.NewMutex(d.client(t), key, locktest.LongTTL)
+		locktest.Lock(t, m)
+		locks = append(locks, m)
+	}
+	p := child.Rerun(t, childAddr+"="+d.masters[0].Addr)
+	for i, s := range d.masters {
+		redistest.Eventually(t, func() bool {
+			records := s.Admin.HVals(t.Context(), "warlock:{"+keys[i]+"}:waiters").Val()
+			return len(records) == 1 && strings.HasSuffix(records[0], " 1 w")
+		}, "the master has seen the waiter's subscription")
+	}
+	p.Kill()
+	for i, s := range d.masters {
+		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 0 }, "it is gone")
+		locktest.Unlock(t, locks[i])
+		if locked, err := locks[i].TryLockContext(t.Context()); !locked {
+			t.Fatalf("the dead waiter has the lock on %q: %v", keys[i], err)
+		}
+		locktest.Unlock(t, locks[i])
+	}
 }

@@ -36,9 +36,7 @@ func startTwemproxy(t *testing.T, servers []*redistest.Server) (connect func() *
 	}
 	config += "  hash: murmur\n  distribution: modula\n"
 	file := filepath.Join(t.TempDir(), "twemproxy.yml")
-	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(file, []byte(config), 0o600))
 	child.Start(t, exec.Command("nutcracker", "--conf-file", file,
 		"--stats-addr", "127.0.0.1", "--stats-port", fmt.Sprint(redistest.FreePort(t))))
 	connect = func() *redis.Client {

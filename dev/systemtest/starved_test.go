@@ -20,11 +20,7 @@ const starvedPool = 3
 
 func TestLocksOfAStarvedClusterClient(t *testing.T) {
 	s := redistest.StartNode(t)
-	slots := []any{"CLUSTER", "ADDSLOTS"}
-	for slot := range 16384 {
-		slots = append(slots, slot)
-	}
-	s.Do(slots...)
+	s.AddSlots(0, 16383)
 	redistest.Eventually(t, func() bool { return redistest.ClusterOK(s) }, "the cluster is up")
 	testStarved(t, s, redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: []string{s.Addr}, PoolSize: starvedPool, PoolTimeout: time.Hour,
@@ -52,9 +48,7 @@ func testStarved(t *testing.T, s *redistest.Server, client redis.UniversalClient
 	redistest.Eventually(t,
 		func() bool { return s.Info("blocked_clients") == strconv.Itoa(starvedPool) },
 		"all connections are blocked")
-	first := l.Deadline()
-	clock.Advance(locktest.LongTTL / 3)
-	redistest.Eventually(t, func() bool { return l.Deadline().After(first) }, "the lease is renewed")
+	renewed(t, clock, l)
 	if err := l.Extend(locktest.Context(t), 2*locktest.LongTTL); err != nil {
 		t.Error(err)
 	}
