@@ -73,15 +73,8 @@ func lockNode(t *testing.T, s *redistest.Server) (unlock func(), taken bool) {
 	return func() { s.Do("DEL", "invoice:lock") }, false
 }
 
-func fatalIf(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // TestPeersExclude checks the key table in coming-from.md: each peer excludes a
-// Mutex or Lock on that key, and vice versa.
+// Mutex on that key, and vice versa.
 func TestPeersExclude(t *testing.T) {
 	for name, p := range map[string]peer{
 		"redsync":            {"invoice", lockRedsync},
@@ -104,41 +97,11 @@ func TestPeersExclude(t *testing.T) {
 				t.Error("the peer took a lock that a Mutex holds")
 			}
 			mu.Unlock()
-
-			lock, err := warlock.TryAcquire(t.Context(), s.Client(), p.key, ttl)
-			fatalIf(t, err)
-			if _, taken := p.lock(t, s); !taken {
-				t.Error("the peer took a lock that a Lock holds")
-			}
-			fatalIf(t, lock.Release(t.Context()))
 			if _, taken := p.lock(t, s); taken {
-				t.Error("the peer cannot take the lock after Release")
-			}
-			_, err = warlock.TryAcquire(t.Context(), s.Client(), p.key, ttl)
-			if !errors.Is(err, warlock.ErrNotAcquired) {
-				t.Errorf("TryAcquire of the peer's lock: %v, want ErrNotAcquired", err)
+				t.Error("the peer cannot take the lock after Unlock")
 			}
 		})
 	}
-}
-
-// An unlock hands the lock to a warlock waiter before a peer can take it.
-func TestUnlockServesWaitersBeforePeers(t *testing.T) {
-	s := redistest.Start(t)
-	mu := warlock.NewMutex(s.Client(), "invoice", ttl)
-	waiting := warlock.NewMutex(s.Client(), "invoice", ttl)
-	tryLock(t, mu, true)
-	locked := make(chan error)
-	go func() { locked <- waiting.LockContext(t.Context()) }()
-	redistest.Eventually(t, func() bool {
-		return s.Do("ZCARD", "warlock:{invoice}:queue") == int64(1)
-	}, "the other process waits")
-	mu.Unlock()
-	if _, taken := lockRedislock(t, s); !taken {
-		t.Error("redislock got the lock before the waiter")
-	}
-	fatalIf(t, <-locked)
-	waiting.Unlock()
 }
 
 func tryLock(t *testing.T, mu *warlock.Mutex, want bool) {

@@ -2,7 +2,6 @@ package doctest
 
 import (
 	"os/exec"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -57,13 +56,9 @@ func main() { withdraw(5) }
 // sideOfDiff returns template with the diff of coming-from.md, without the lines marked with omit.
 func sideOfDiff(t *testing.T, template, omit string) program {
 	t.Helper()
-	diff := regexp.MustCompile("(?ms)^```diff\n(.*?)^```$").
-		FindStringSubmatch(read(t, docs+"coming-from.md"))
-	if diff == nil {
-		t.Fatal("coming-from.md has no diff")
-	}
+	diff := find(t, read(t, docs+"coming-from.md"), "(?ms)^```diff\n(.*?)^```$")
 	var code strings.Builder
-	for line := range strings.Lines(diff[1]) {
+	for line := range strings.Lines(diff) {
 		if !strings.HasPrefix(line, omit) {
 			code.WriteString(strings.TrimLeft(line, "+- "))
 		}

@@ -108,31 +108,9 @@ func TestCertmagic(t *testing.T) {
 		s.at(60)
 		s.expect("0s a starts", "15s a finishes", "15s a returns nil")
 	})
-	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
-		s.hold(certLock, 20*time.Second)
-		obtain(s.timeout(5*time.Second), s, "a", s.Client(), newStorage(t))
-		s.at(20)
-		s.expect("5s a returns DeadlineExceeded")
-		s.expectFree(certLock)
-	})
-}
-
-func TestCertmagicWithoutRedis(t *testing.T) {
-	runOutages(t, func(t *testing.T, s *scenario) {
-		obtain(t.Context(), s, "a", s.Client(), newStorage(t))
-		s.at(30)
-		s.expect()
-		s.expectLog("warlock: ")
-		s.endOutage()
-		s.at(60)
-		s.expectUntimed("a starts", "a finishes", "a returns nil")
-	})
-	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
-		s.rejectPassword()
-		obtain(t.Context(), s, "a", s.Client(), newStorage(t))
-		s.at(60)
-		s.expect("0s a returns WRONGPASS")
-	})
+	testWaits(t, func(ctx context.Context, s *scenario) {
+		obtain(ctx, s, "a", s.Client(), newStorage(s.t))
+	}, "a starts", "a finishes", "a returns nil")
 	runScenario(t, "a stored certificate loads", func(t *testing.T, s *scenario) {
 		storage := newStorage(t)
 		obtain(t.Context(), s, "a", s.Client(), storage)

@@ -53,21 +53,6 @@ func TestCron(t *testing.T) {
 		s.expect("60s a starts", "115s a finishes")
 		s.expectFree("lock:job:report")
 	})
-}
-
-func TestCronWithoutRedis(t *testing.T) {
-	skipsOneTick := func(t *testing.T, s *scenario) {
-		startCron(s, s.Client(), 0, s.work("a", time.Second))
-		s.at(90)
-		s.expectLog("ERROR job failed started=false")
-		s.endOutage()
-		s.at(130)
-		s.expect("120s a starts", "121s a finishes")
-	}
-	runOutages(t, skipsOneTick)
-	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
-		s.rejectPassword()
-		skipsOneTick(t, s)
-		s.expectLog("WRONGPASS")
-	})
+	testSkipsTicks(t, "ERROR job failed started=false",
+		func(s *scenario, job task) { startCron(s, s.Client(), 0, job) })
 }

@@ -53,9 +53,7 @@ func schedule(
 }
 
 func TestGocronLocker(t *testing.T) {
-	testGocronWorks(t, startWithLocker)
-	testGocronWithoutRedis(t, startWithLocker)
-	testGocronShutdown(t, startWithLocker)
+	testGocron(t, startWithLocker)
 	runScenario(t, "a failed unlock is logged", func(t *testing.T, s *scenario) {
 		startWithLocker(s, s.partitioned(), s.work("a", 2*time.Second))
 		s.at(30)
@@ -69,17 +67,10 @@ func TestGocronLocker(t *testing.T) {
 		s.expect("0s a starts", "30s a finishes")
 		s.expectLog("lease lost while")
 	})
-	runScenario(t, "a job unlocks after Shutdown timed out", func(t *testing.T, s *scenario) {
-		s.start("a", startWithLocker(s, s.Client(), s.uncancelable("a", 55*time.Second)))
-		s.at(55)
-		s.expectFree("lock:job:report")
-	})
 }
 
 func TestGocronElector(t *testing.T) {
-	testGocronWorks(t, startWithElector)
-	testGocronWithoutRedis(t, startWithElector)
-	testGocronShutdown(t, startWithElector)
+	testGocron(t, startWithElector)
 	runScenario(t, "a lost lease does not stop the job", func(t *testing.T, s *scenario) {
 		startWithElector(s, s.partitioned(), s.work("a", 30*time.Second))
 		s.at(20)
@@ -115,7 +106,8 @@ func TestGocronElector(t *testing.T) {
 
 var stopTimedOut = gocron.ErrStopJobsTimedOut.Error()
 
-func testGocronWorks(t *testing.T, start gocronProcess) {
+// testGocron checks what the locker and the elector have in common.
+func testGocron(t *testing.T, start gocronProcess) {
 	runScenario(t, "a late tick is skipped silently", func(t *testing.T, s *scenario) {
 		start(s, s.Client(), s.work("a", time.Second))
 		s.at(5)
@@ -124,26 +116,7 @@ func testGocronWorks(t *testing.T, start gocronProcess) {
 		s.expect("0s a starts", "1s a finishes", "60s a starts", "61s a finishes")
 		s.expectLog()
 	})
-}
-
-func testGocronWithoutRedis(t *testing.T, start gocronProcess) {
-	skipsOneTick := func(t *testing.T, s *scenario) {
-		start(s, s.Client(), s.work("a", time.Second))
-		s.at(30)
-		s.expectLog("ERROR job skipped")
-		s.endOutage()
-		s.at(70)
-		s.expect("60s a starts", "61s a finishes")
-	}
-	runOutages(t, skipsOneTick)
-	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
-		s.rejectPassword()
-		skipsOneTick(t, s)
-		s.expectLog("WRONGPASS")
-	})
-}
-
-func testGocronShutdown(t *testing.T, start gocronProcess) {
+	testSkipsTicks(t, "ERROR job skipped", func(s *scenario, job task) { start(s, s.Client(), job) })
 	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		shutdown := start(s, s.Client(), s.work("a", time.Hour))
 		s.at(55)

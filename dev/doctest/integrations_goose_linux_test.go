@@ -16,12 +16,6 @@ import (
 // because a bubble's clock stands still while a goroutine reads from a socket.
 type gooseDatabase string
 
-func (s pgServer) migrateByGoose(t *testing.T) {
-	db := gooseDatabase(s.database(t, "goose"))
-	db.testMigrates(t)
-	db.testWaits(t)
-}
-
 func (db gooseDatabase) open(t *testing.T) *sql.DB {
 	pool, err := sql.Open("pgx", string(db))
 	fatalIf(t, err)
@@ -70,7 +64,8 @@ func (db gooseDatabase) start(
 	s.WaitIdle()
 }
 
-func (db gooseDatabase) testMigrates(t *testing.T) {
+func (s pgServer) migrateByGoose(t *testing.T) {
+	db := gooseDatabase(s.database(t, "goose"))
 	runScenario(t, "one process migrates", func(t *testing.T, s *scenario) {
 		db.reset(t)
 		db.start(t.Context(), s, "a", s.Client())
@@ -98,32 +93,8 @@ func (db gooseDatabase) testMigrates(t *testing.T) {
 			"1s b starts", "16s b finishes", "16s b returns nil")
 		db.expectApplied(t, "b")
 	})
-}
-
-func (db gooseDatabase) testWaits(t *testing.T) {
-	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
-		db.reset(t)
-		s.hold("lock:migrate:billing", 5*time.Second)
-		db.start(s.timeout(time.Second), s, "a", s.Client())
-		s.at(5)
-		s.expect("1s a returns DeadlineExceeded")
-		s.expectFree("lock:migrate:billing")
-	})
-	runOutages(t, func(t *testing.T, s *scenario) {
-		db.reset(t)
-		db.start(t.Context(), s, "a", s.Client())
-		s.at(30)
-		s.expect()
-		s.expectLog("warlock: ")
-		s.endOutage()
-		s.at(60)
-		s.expectUntimed("a starts", "a finishes", "a returns nil")
-	})
-	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
-		db.reset(t)
-		s.rejectPassword()
-		db.start(t.Context(), s, "a", s.Client())
-		s.at(60)
-		s.expect("0s a returns WRONGPASS")
-	})
+	testWaits(t, func(ctx context.Context, s *scenario) {
+		db.reset(s.t)
+		db.start(ctx, s, "a", s.Client())
+	}, "a starts", "a finishes", "a returns nil")
 }

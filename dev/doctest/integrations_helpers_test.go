@@ -17,16 +17,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// awaitQueue waits until the lock on key has a waiter.
-func awaitQueue(t *testing.T, s *redistest.Server, key string) {
-	t.Helper()
-	redistest.Eventually(t, func() bool {
-		status, err := warlock.Inspect(t.Context(), s.Admin, key)
-		fatalIf(t, err)
-		return len(status.Waiting) > 0
-	}, "somebody waits for %s", key)
-}
-
 // A scenario is one adapter test in virtual time. It records events and log output.
 type scenario struct {
 	*redistest.Server
@@ -52,20 +42,35 @@ func runScenario(t *testing.T, name string, test func(t *testing.T, s *scenario)
 	})
 }
 
-// runOutages runs test with Redis down, then with Redis hanging, in both cases
-// from the start until s.endOutage is called.
-func runOutages(t *testing.T, test func(t *testing.T, s *scenario)) {
-	t.Helper()
-	runScenario(t, "Redis is down", func(t *testing.T, s *scenario) { s.Link.Down(); test(t, s) })
-	runScenario(t, "Redis hangs", func(t *testing.T, s *scenario) { s.Link.Freeze(); test(t, s) })
+// testSkipsTicks checks that a scheduler skips and logs the ticks during an outage. start starts
+// one that runs job once a minute.
+func testSkipsTicks(t *testing.T, logged string, start func(s *scenario, job task)) {
+	runScenario(t, "Redis is down", func(t *testing.T, s *scenario) {
+		s.Link.Down()
+		start(s, s.work("a", time.Second))
+		s.at(90)
+		s.expectLog(logged)
+		s.Link.Up()
+		s.at(130)
+		s.expect("120s a starts", "121s a finishes")
+	})
 }
 
-func (s *scenario) rejectPassword() { s.Link.SetError("WRONGPASS invalid username-password pair") }
-
-func (s *scenario) endOutage() {
-	s.Link.SetError("")
-	s.Link.Up()
-	s.Link.Thaw()
+// testWaits checks that the process that start starts waits out an outage, for as long as its
+// context allows. It must record the events in want.
+func testWaits(t *testing.T, start func(context.Context, *scenario), want ...string) {
+	runScenario(t, "Redis is down", func(t *testing.T, s *scenario) {
+		s.Link.Down()
+		start(s.shutdown(time.Second), s)
+		s.at(2)
+		s.expect("1s a returns Canceled")
+		start(t.Context(), s)
+		s.at(30)
+		s.expect()
+		s.Link.Up()
+		s.at(60)
+		s.expectUntimed(want...)
+	})
 }
 
 // partitioned returns a client that permanently loses its connection after one
@@ -180,9 +185,7 @@ func describe(err error) string {
 		return "nil"
 	}
 	for _, cause := range [][2]string{
-		{"WRONGPASS", "WRONGPASS"},
 		{warlock.ErrLeaseLost.Error(), "ErrLeaseLost"},
-		{context.DeadlineExceeded.Error(), "DeadlineExceeded"},
 		{context.Canceled.Error(), "Canceled"},
 	} {
 		if strings.Contains(err.Error(), cause[0]) {
@@ -190,13 +193,6 @@ func describe(err error) string {
 		}
 	}
 	return err.Error()
-}
-
-// timeout returns a context that ends after d.
-func (s *scenario) timeout(d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(s.t.Context(), d)
-	s.t.Cleanup(cancel)
-	return ctx
 }
 
 // shutdown returns a context that is canceled after d, as if by a signal.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock/internal/test/child"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -78,7 +79,9 @@ func (i image) runDeployment(t *testing.T) {
 	first := child.Start(t, i.container(t, "Deployment"))
 	first.Await("leading")
 	second := child.Start(t, i.container(t, "Deployment"))
-	awaitQueue(t, i.server, "lock:leader:reports")
+	redistest.Eventually(t, func() bool {
+		return len(locktest.Inspect(t, i.server.Admin, "lock:leader:reports").Waiting) > 0
+	}, "the second pod waits")
 	if second.Stdout() != "" {
 		t.Error("both pods are active")
 	}

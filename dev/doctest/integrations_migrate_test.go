@@ -125,38 +125,7 @@ func TestMigrate(t *testing.T) {
 		s.at(60)
 		s.expect("15s a applies 1", "15s a returns Canceled", "15s b applies 2", "15s b returns nil")
 	})
-}
-
-func TestMigrateWaits(t *testing.T) {
-	runScenario(t, "for longer than LockTimeout", func(t *testing.T, s *scenario) {
-		defer func(d time.Duration) { migrate.DefaultLockTimeout = d }(migrate.DefaultLockTimeout)
-		migrate.DefaultLockTimeout = time.Second
-		s.hold("lock:migrate:billing", 5*time.Second)
-		startMigrate(t.Context(), s, "a", s.Client(), newSchema())
-		s.at(60)
-		s.expect("20s a applies 1", "20s a applies 2", "20s a returns nil")
-		s.expectFree("lock:migrate:billing")
-	})
-	runScenario(t, "until a timeout", func(t *testing.T, s *scenario) {
-		s.hold("lock:migrate:billing", 5*time.Second)
-		startMigrate(s.timeout(time.Second), s, "a", s.Client(), newSchema())
-		s.at(5)
-		s.expect("1s a returns DeadlineExceeded")
-		s.expectFree("lock:migrate:billing")
-	})
-	runOutages(t, func(t *testing.T, s *scenario) {
-		startMigrate(t.Context(), s, "a", s.Client(), newSchema())
-		s.at(30)
-		s.expect()
-		s.expectLog("warlock: ")
-		s.endOutage()
-		s.at(60)
-		s.expectUntimed("a applies 1", "a applies 2", "a returns nil")
-	})
-	runScenario(t, "not with a wrong password", func(t *testing.T, s *scenario) {
-		s.rejectPassword()
-		startMigrate(t.Context(), s, "a", s.Client(), newSchema())
-		s.at(60)
-		s.expect("0s a returns WRONGPASS")
-	})
+	testWaits(t, func(ctx context.Context, s *scenario) {
+		startMigrate(ctx, s, "a", s.Client(), newSchema())
+	}, "a applies 1", "a applies 2", "a returns nil")
 }

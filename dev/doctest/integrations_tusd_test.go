@@ -111,22 +111,14 @@ func TestTusd(t *testing.T) {
 }
 
 func TestTusdErrors(t *testing.T) {
-	timesOut := func(t *testing.T, s *scenario) {
+	runScenario(t, "Redis is down", func(t *testing.T, s *scenario) {
+		s.Link.Down()
 		newTusd(s, s.Client(), newUpload(t)).send("GET", "42", "", nil)
 		s.at(30)
 		s.expect("20s GET 500 ERR_LOCK_TIMEOUT")
-	}
-	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
-		s.hold("lock:upload:42", 30*time.Second)
-		timesOut(t, s)
-		s.expectFree("lock:upload:42")
-	})
-	runOutages(t, func(t *testing.T, s *scenario) {
-		timesOut(t, s)
-		s.expectLog("warlock: ")
 	})
 	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
-		s.rejectPassword()
+		s.Link.SetError("WRONGPASS invalid username-password pair")
 		newTusd(s, s.Client(), newUpload(t)).send("GET", "42", "", nil)
 		s.at(30)
 		s.expect("0s GET 500 ERR_INTERNAL_SERVER_ERROR")

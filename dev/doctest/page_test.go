@@ -13,6 +13,31 @@ import (
 	"time"
 )
 
+func fatalIf(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// read returns the text of a page.
+func read(t *testing.T, page string) string {
+	t.Helper()
+	text, err := os.ReadFile(page)
+	fatalIf(t, err)
+	return string(text)
+}
+
+// find returns the first submatch of pattern in text.
+func find(t *testing.T, text, pattern string) string {
+	t.Helper()
+	found := regexp.MustCompile(pattern).FindStringSubmatch(text)
+	if found == nil {
+		t.Fatalf("no match for %s", pattern)
+	}
+	return found[1]
+}
+
 // A program is a Go program on a page.
 type program struct {
 	name   string // page name and position on the page, counting from 1
@@ -30,17 +55,13 @@ var (
 // is neither a test file nor a complete program with an Output comment.
 func programs(t *testing.T, page string) []program {
 	t.Helper()
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var all []program
-	for i, block := range goBlock.FindAllSubmatch(text, -1) {
-		if testFunction.Match(block[1]) {
+	for i, block := range goBlock.FindAllStringSubmatch(read(t, page), -1) {
+		if testFunction.MatchString(block[1]) {
 			continue
 		}
 		name := fmt.Sprint(filepath.Base(page), " ", i+1)
-		p := program{name: name, source: string(block[1])}
+		p := program{name: name, source: block[1]}
 		output := outputComment.FindStringSubmatch(p.source)
 		if !strings.HasPrefix(p.source, "package main\n") || output == nil {
 			t.Errorf("%s is not a program ending in an Output comment:\n%s", p.name, p.source)
@@ -87,16 +108,12 @@ func (p program) build(t *testing.T, addr string) string {
 func writeChecked(t *testing.T, name, source string) string {
 	t.Helper()
 	formatted, err := format.Source([]byte(source))
-	if err != nil {
-		t.Fatal(err)
-	}
+	fatalIf(t, err)
 	if string(formatted) != source {
 		t.Errorf("not formatted with gofmt:\n%s", source)
 	}
 	file := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(file, formatted, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	fatalIf(t, os.WriteFile(file, formatted, 0o600))
 	run(t, "go", "vet", file)
 	return file
 }

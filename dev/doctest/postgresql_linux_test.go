@@ -34,31 +34,9 @@ func TestPostgreSQL(t *testing.T) {
 }
 
 func (s pgServer) runProgram(t *testing.T) {
-	p := databaseProgram(t)
+	p := guideProgram(t, billing)
 	p.source = strings.ReplaceAll(p.source, billing, s.database(t, "program"))
 	p.expectOutput(t, redistest.Start(t).Addr)
-}
-
-// databaseProgram returns the guide's program that uses a database.
-func databaseProgram(t *testing.T) program {
-	t.Helper()
-	for _, p := range programs(t, docs+"guide.md") {
-		if strings.Contains(p.source, billing) {
-			return p
-		}
-	}
-	t.Fatalf("no program in the guide connects to %q", billing)
-	return program{}
-}
-
-// find returns the first submatch of pattern in text.
-func find(t *testing.T, text, pattern string) string {
-	t.Helper()
-	found := regexp.MustCompile(pattern).FindStringSubmatch(text)
-	if found == nil {
-		t.Fatalf("no match for %s", pattern)
-	}
-	return found[1]
 }
 
 const early, late = 1 << 52, 1<<52 + 1 // tokens
@@ -66,9 +44,7 @@ const early, late = 1 << 52, 1<<52 + 1 // tokens
 // runPackageComment runs the SQL in the package comment, and checks that stale
 // writes and a NULL fence are rejected.
 func (s pgServer) runPackageComment(t *testing.T) {
-	source, err := os.ReadFile(root + "doc.go")
-	fatalIf(t, err)
-	comment := regexp.MustCompile(`(?m)^// ?`).ReplaceAllString(string(source), "")
+	comment := regexp.MustCompile(`(?m)^// ?`).ReplaceAllString(read(t, root+"doc.go"), "")
 	conn := connect(t, s.database(t, "comment"))
 	execute(t, conn, find(t, comment, `(?s)(CREATE TABLE .*?\n\t\))`))
 	execute(t, conn, find(t, comment, `(?m)(INSERT INTO .*)$`))
@@ -89,7 +65,7 @@ func (s pgServer) runPackageComment(t *testing.T) {
 // statement that checks the fencing token.
 func (s pgServer) guideDatabase(t *testing.T, name string) (address, checkFence string) {
 	t.Helper()
-	source := databaseProgram(t).source
+	source := guideProgram(t, billing).source
 	address = s.database(t, name)
 	execute(t, connect(t, address), find(t, source, "const tables = `([^`]*)`"))
 	return address, find(t, source, "const checkFence = `([^`]*)`")
@@ -157,7 +133,7 @@ func waitForWaiter(t *testing.T, address string) {
 // the transaction of a paused holder.
 func (s pgServer) endIdleTransaction(t *testing.T) {
 	address, checkFence := s.guideDatabase(t, "pause")
-	setting := find(t, databaseProgram(t).source, ` (idle_in_transaction_session_timeout)=`)
+	setting := find(t, guideProgram(t, billing).source, ` (idle_in_transaction_session_timeout)=`)
 	paused := connect(t, address)
 	execute(t, paused, "BEGIN")
 	execute(t, paused, checkFence, "lock:invoice:42", early)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,13 +55,9 @@ func TestReadmeSnippetsCompile(t *testing.T) {
 		t.Fatalf("the README has only %d Go snippets", len(snippets))
 	}
 	file := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(file, fmt.Appendf(nil, readmeTemplate, blocks), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	fatalIf(t, os.WriteFile(file, fmt.Appendf(nil, readmeTemplate, blocks), 0o600))
 	run(t, "go", "vet", file)
 }
-
-func TestGuidePrograms(t *testing.T) { runPrograms(t, docs+"guide.md") }
 
 func TestGuideTests(t *testing.T) {
 	for _, source := range testFiles(t, docs+"guide.md") {
@@ -77,9 +74,9 @@ var longTimeouts = strings.NewReplacer(
 	"10*time.Second", "10*time.Minute", "50*time.Second", "50*time.Minute",
 	"2*time.Second", "2*time.Minute", "250*time.Millisecond", "2*time.Minute")
 
-// runPrograms runs each program on a page against a fresh server.
-func runPrograms(t *testing.T, page string) {
-	for _, p := range programs(t, page) {
+// Each program runs against a fresh server.
+func TestGuidePrograms(t *testing.T) {
+	for _, p := range programs(t, docs+"guide.md") {
 		if strings.Contains(p.source, billing) {
 			continue
 		}
@@ -99,19 +96,21 @@ func (p program) expectOutput(t *testing.T, addr string) {
 	}
 }
 
+// guideProgram returns the program in the guide that contains text.
+func guideProgram(t *testing.T, text string) program {
+	t.Helper()
+	all := programs(t, docs+"guide.md")
+	i := slices.IndexFunc(all, func(p program) bool { return strings.Contains(p.source, text) })
+	if i < 0 {
+		t.Fatalf("no program in the guide contains %q", text)
+	}
+	return all[i]
+}
+
 // The guide's timeout example also handles a busy lock and an outage.
 func TestTimeoutProgram(t *testing.T) {
 	s := redistest.Start(t)
-	var binary string
-	for _, p := range programs(t, docs+"guide.md") {
-		if strings.Contains(p.source, "ErrUnavailable") {
-			binary = p.build(t, s.Addr)
-		}
-	}
-	if binary == "" {
-		t.Fatal("no program in the guide checks for ErrUnavailable")
-	}
-
+	binary := guideProgram(t, "ErrUnavailable").build(t, s.Addr)
 	s.Do("SET", "lock:report", "somebody", "NX", "PX", time.Hour.Milliseconds())
 	expectPrefix(t, run(t, binary), "the lock is busy: ")
 	s.Kill()

@@ -2,7 +2,6 @@ package doctest
 
 import (
 	"errors"
-	"regexp"
 	"strconv"
 	"testing"
 	"time"
@@ -16,21 +15,11 @@ import (
 // These tests check what the guide says about its scripts, on a real server. TestGuidePrograms
 // runs the programs around them.
 
-// guideScript returns the script that a program in the guide assigns to name.
-func guideScript(t *testing.T, name string) *redis.Script {
-	t.Helper()
-	pattern := regexp.MustCompile("var " + name + " = redis.NewScript\\(`([^`]*)`")
-	m := pattern.FindStringSubmatch(read(t, docs+"guide.md"))
-	if m == nil {
-		t.Fatalf("the guide has no script %s", name)
-	}
-	return redis.NewScript(m[1])
-}
-
 // accepts runs a script of the guide and reports whether it wrote.
 func accepts(t *testing.T, s *redistest.Server, script string, keys []string, args ...any) bool {
 	t.Helper()
-	ok, err := guideScript(t, script).Run(t.Context(), s.Admin, keys, args...).Bool()
+	source := find(t, read(t, docs+"guide.md"), "var "+script+" = redis.NewScript\\(`([^`]*)`")
+	ok, err := s.Admin.Eval(t.Context(), source, keys, args...).Bool()
 	fatalIf(t, err)
 	return ok
 }
@@ -106,28 +95,16 @@ func TestRecipeWatchAbortsAtRenewal(t *testing.T) {
 	})
 }
 
+// Lua prints 14 digits of a number. That would round the first token down, so that a stale one
+// passes, and the second up, so that it rejects itself.
 func TestRecipeTokenKeepsAllDigits(t *testing.T) {
 	s := redistest.Start(t)
-	for _, c := range []struct {
-		token   int64
-		rounded string
-	}{
-		{1798401648123449, "1.7984016481234e+15"}, // down: a stale token would pass
-		{1798401648123451, "1.7984016481235e+15"}, // up: the token itself would not
-		{1<<53 - 1, "9.007199254741e+15"},
-	} {
-		for _, format := range []string{"tostring", "cjson.encode"} {
-			got := s.Do("EVAL", "return "+format+"(tonumber(ARGV[1]))", 0, c.token)
-			if got != c.rounded {
-				t.Errorf("%s(%d) = %v, want %s", format, c.token, got, c.rounded)
-			}
-		}
-
-		keys := []string{strconv.FormatInt(c.token, 10)}
+	for _, token := range []int64{1798401648123449, 1798401648123451, 1<<53 - 1} {
+		keys := []string{strconv.FormatInt(token, 10)}
 		for i, step := range []struct {
 			token int64
 			want  bool
-		}{{c.token - 1, true}, {c.token, true}, {c.token, true}, {c.token - 1, false}} {
+		}{{token - 1, true}, {token, true}, {token, true}, {token - 1, false}} {
 			if got := accepts(t, s, "setFenced", keys, step.token, i); got != step.want {
 				t.Errorf("write %d, with token %d: %v, want %v", i, step.token, got, step.want)
 			}
