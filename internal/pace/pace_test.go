@@ -74,3 +74,21 @@ func TestDistanceRaisesTheLimit(t *testing.T) {
 		t.Errorf("the limit is %d, want 111", got)
 	}
 }
+
+// The latency of a client's own backlog is no distance. Or the limit would rise, and add to it.
+func TestOwnBacklogDoesNotRaiseTheLimit(t *testing.T) {
+	p, now := busy(900 * ms)
+	if got := limit(p, Load{Now: now}, time.Minute, Call); got > 101 {
+		t.Errorf("the limit is %d, want the replies of a second", got)
+	}
+}
+
+// Requests that hang must not keep a healthy server idle.
+func TestAStallLetsOneMoreRequestThrough(t *testing.T) {
+	for newest, want := range map[time.Duration]bool{100 * ms: false, time.Second: true} {
+		l := Load{Requests: 100, Oldest: time.Minute, Newest: newest}
+		if got := l.IsLight(); got != want {
+			t.Errorf("%v after the last request, IsLight = %v", newest, got)
+		}
+	}
+}

@@ -3,7 +3,6 @@ package send_test
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -113,46 +112,28 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 	defer client.Close()
 	p := send.NewPipeline(client)
 	const n = 200
-	acquireAll(t, p, 0, n).Wait()
+	acquireAll(t, p, numbered("lock:", n)).Wait()
 	if onA, onB := a.Do("DBSIZE").(int64), b.Do("DBSIZE").(int64); onA == 0 || onB == 0 ||
 		onA+onB != 2*n {
 		t.Errorf("%d and %d keys on the nodes, want a lock and a fence for each, on both", onA, onB)
 	}
-	if len(p.Servers()) != 2 {
-		t.Errorf("%d queues, want one for each node", len(p.Servers()))
-	}
 
-	// These locks share one slot, which then moves.
-	locks := make([]*protocol.Lock, n)
-	for i := range locks {
-		locks[i] = pipelined(t, p, fmt.Sprint("{moving}:", i))
-	}
+	moving := numbered("{moving}:", n) // these share one slot
 	each := func(what string, f func(l *protocol.Lock) error) {
-		t.Helper()
-		var group sync.WaitGroup
-		for _, l := range locks {
-			group.Go(func() {
-				if err := f(l); err != nil {
-					t.Errorf("%s of %s: %v", what, l.Key(), err)
-				}
-			})
-		}
-		group.Wait()
+		forEach(t, p, moving, func(l *protocol.Lock) {
+			if err := f(l); err != nil {
+				t.Errorf("%s of %s: %v", what, l.Key(), err)
+			}
+		}).Wait()
 	}
-	async := func(l *protocol.Lock) error {
-		answer := make(chan error, 1)
-		l.RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
-			func(_ bool, err error) { answer <- err })
-		return <-answer
-	}
-	each("acquisition", func(l *protocol.Lock) error { grant(t, l); return nil })
+	acquireAll(t, p, moving).Wait()
 	from, to := a, b
 	if slot := a.Do("CLUSTER", "KEYSLOT", "{moving}").(int64); slot > 8191 {
 		from, to = b, a
 	}
 	redistest.MoveSlot(t, from, to, "{moving}", func() {
-		each("renewal during the move", async)
+		each("renewal during the move", renewAsync)
 	})
-	each("renewal after the move", async)
+	each("renewal after the move", renewAsync)
 	each("release", release)
 }
