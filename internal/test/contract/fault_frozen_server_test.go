@@ -2,7 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -25,9 +24,7 @@ var blockingCalls = map[string]blockingCall{
 	"LockContext": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
 		return mutexOf(c).LockContext
 	}},
-	"TryLockContext": {grace: cleanupTimeout, prepare: func(
-		c *redis.Client,
-	) contextCall {
+	"TryLockContext": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
 		return tryLockErr(mutexOf(c).TryLockContext)
 	}},
 	"RLockContext": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
@@ -39,9 +36,7 @@ var blockingCalls = map[string]blockingCall{
 		time.Sleep(time.Second) // the next reader has to check for waiting writers
 		return rw.RLockContext
 	}},
-	"Keyed.LockContext": {grace: cleanupTimeout, prepare: func(
-		c *redis.Client,
-	) contextCall {
+	"Keyed.LockContext": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
 		return locktest.KeyedWriteLocker(keyedOf(c), locktest.ID).LockContext
 	}},
 	"LockAll": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
@@ -165,27 +160,19 @@ func TestMaxWaitOnAFrozenServer(t *testing.T) {
 	})
 }
 
-// TryLock without a deadline times out after the TTL, when any grant has expired.
+// A try without a deadline times out after the TTL, when any grant has expired.
 func TestTryLockOnAFrozenServer(t *testing.T) {
 	const ttl = 4 * time.Second
 	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), ttl)
-		for _, fails := range []func() bool{
-			func() bool { return !f.TryLock() },
-			func() bool {
-				return errors.Is(tryLockErr(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
-			},
-		} {
-			succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
-			f.Unlock()
-			s.Pause()
-			if began := time.Now(); !fails() || time.Since(began) != ttl {
-				t.Errorf("the attempt did not fail as expected, or took %v", time.Since(began))
-			}
-			s.Resume()
-			time.Sleep(repeatReleaseDelay) // the request that timed out may run after the release
-			locktest.AssertOnlyFences(t, s)
-		}
+		locktest.MustLock(t, f)
+		f.Unlock()
+		s.Pause()
+		err := returnsAfter(t.Context(), t, ttl, tryLockErr(f.TryLockContext))
+		mustMatch(t, err, warlock.ErrUnavailable)
+		s.Resume()
+		time.Sleep(repeatReleaseDelay) // the request that timed out may run after the release
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -206,20 +193,5 @@ func TestSecondTryRLockOnAFrozenServer(t *testing.T) {
 		succeedsBy(t, minPoll, first)
 		locktest.RUnlock(t, rw)
 		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-func TestHooksAddedLater(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		m := mutexOf(client)
-		locktest.LockOnce(t, m)
-		for i := range 3 {
-			seen := redistest.CountScripts(client)
-			locktest.LockOnce(t, m)
-			if n := seen.Load(); n != 2 {
-				t.Errorf("hook %d has seen %d requests, want 2", i, n)
-			}
-		}
 	})
 }

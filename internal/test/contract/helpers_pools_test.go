@@ -15,82 +15,16 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// takeConnection checks a connection out of client's pool until release is called.
-func takeConnection(t *testing.T, client *redis.Client) (release func()) {
-	t.Helper()
-	conn := client.Conn()
-	if err := conn.Ping(t.Context()).Err(); err != nil {
-		t.Fatal(err)
-	}
-	return func() { _ = conn.Close() }
-}
-
 const (
 	staleTTL  = 10 * time.Second
 	stalePool = 100 // idle connections in each of a client's two pools
+	lostSends = 5   // how often a request is sent if it keeps losing its connection
 )
 
-// A staleLock is a lock that is held.
-type staleLock struct {
-	ctx     context.Context
-	release func(context.Context) error
-}
-
-// A staleKind takes n locks. Only a quorum uses more than the first client.
-type staleKind func(t *testing.T, clients []redis.UniversalClient, n int) []staleLock
-
-var staleKinds = map[string]staleKind{
-	"Mutex":        holdEach(locktest.Kinds["Mutex"], 0),
-	"RWMutex":      holdEach(locktest.Kinds["RWMutex"], 1),
-	"Keyed":        holdEach(locktest.Kinds["Keyed"], 0),
-	"Keyed reads":  holdEach(locktest.Kinds["Keyed"], 1),
-	"Acquire":      acquireEach(),
-	"WithLimit":    acquireEach(warlock.WithLimit(2)),
-	"WithReplicas": acquireEach(warlock.WithReplicas(1)),
-	"wrapper": func(t *testing.T, clients []redis.UniversalClient, n int) []staleLock {
-		return acquireEach()(t, []redis.UniversalClient{new(wrap(clients[0]))}, n)
-	},
-	"quorum Mutex": func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
-		for i := range n {
-			m := warlock.NewQuorumMutex(clients, fmt.Sprint(locktest.Prefix, i), staleTTL,
-				warlock.QuorumPersistent(), silently)
-			all = append(all, staleLock{locktest.Lock(t, m).Context(), m.UnlockContext})
-		}
-		return all
-	},
-	"quorum Keyed": func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
-		k := warlock.NewQuorumKeyed(clients, locktest.Prefix, staleTTL,
-			warlock.QuorumPersistent(), silently)
-		for i := range n {
-			f := locktest.KeyedWriteLocker(k, fmt.Sprint(i))
-			all = append(all, staleLock{locktest.MustLock(t, f).Context(), f.UnlockContext})
-		}
-		return all
-	},
-}
-
-// holdEach locks the write side (0) or the read side (1) of n IDs.
-func holdEach(kind locktest.Kind, side int) staleKind {
-	return func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
-		p := kind(clients[0], staleTTL, silently)
-		for i := range n {
-			writes, reads := p.Lock(fmt.Sprint(i))
-			f := []locktest.Locker{writes, reads}[side]
-			all = append(all, staleLock{locktest.MustLock(t, f).Context(), f.UnlockContext})
-		}
-		return all
-	}
-}
-
-func acquireEach(opts ...warlock.Option) staleKind {
-	return func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
-		for i := range n {
-			l, err := warlock.Acquire(t.Context(), clients[0], fmt.Sprint(locktest.Prefix, i),
-				staleTTL, append(opts, silently)...)
-			mustMatch(t, err, nil)
-			all = append(all, staleLock{l.Context(), l.Release})
-		}
-		return all
+// oneConnection limits a client to one pooled connection and disables the pipeline pool.
+func oneConnection(poolTimeout time.Duration) func(*redis.Options) {
+	return func(o *redis.Options) {
+		o.PoolSize, o.PipelinePoolSize, o.PoolTimeout = 1, -1, poolTimeout
 	}
 }
 
@@ -102,21 +36,38 @@ func manyConnections(o *redis.Options) {
 	o.PipelineReadBufferSize, o.PipelineWriteBufferSize = 1024, 8192
 }
 
-// fillPools leaves n idle connections in both pools of client. Replies must take time.
-func fillPools(t *testing.T, client redis.UniversalClient, n uint32) {
-	var group sync.WaitGroup
+// takeConnection checks a connection out of client's pool until release is called.
+func takeConnection(t *testing.T, client *redis.Client) (release func()) {
+	t.Helper()
+	conn := client.Conn()
+	if err := conn.Ping(t.Context()).Err(); err != nil {
+		t.Fatal(err)
+	}
+	return func() { _ = conn.Close() }
+}
+
+// takeConnections checks n connections out of client's main pool, until release is called.
+func takeConnections(t *testing.T, client *redis.Client, n int) (release func()) {
+	var releases []func()
 	for range n {
-		group.Go(func() { client.Ping(t.Context()) })
-		group.Go(func() {
-			pipe := client.Pipeline()
-			pipe.Ping(t.Context())
-			_, _ = pipe.Exec(t.Context()) // the pool is checked below
-		})
+		releases = append(releases, takeConnection(t, client))
 	}
-	group.Wait()
-	if s := client.PoolStats(); s.IdleConns != n || s.PipelineStats.IdleConns != n {
-		t.Fatalf("the pools have %d and %d idle connections", s.IdleConns, s.PipelineStats.IdleConns)
+	return func() {
+		for _, release := range releases {
+			release()
+		}
 	}
+}
+
+// idleClient returns a client with go-redis's defaults for one CPU, whose pools are full. Redis is
+// 10 ms away.
+func idleClient(t *testing.T, s *redistest.Server) *redis.Client {
+	const size = redis.DefaultPipelinePoolSize
+	s.Link.SetDelay(5 * time.Millisecond)
+	s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+	client := s.Client(func(o *redis.Options) { o.PoolSize = size })
+	redistest.FillPools(t, client, size, size)
+	return client
 }
 
 // staleServers returns s, and two more servers if the kind of lock is a quorum's, with a client for
@@ -136,30 +87,133 @@ func staleServers(
 	return servers, clients
 }
 
-// takeConnections checks n connections out of client's main pool, until release is called.
-func takeConnections(t *testing.T, client *redis.Client, n int) (release func()) {
-	var releases []func()
-	for range n {
-		releases = append(releases, takeConnection(t, client))
-	}
-	return func() {
-		for _, release := range releases {
-			release()
+// A lockByID runs fn under the lock with the given ID.
+type lockByID func(ctx context.Context, id string, fn contextCall) error
+
+// A lockWay returns the lockByID of a process. Only a quorum uses more than the first client.
+type lockWay func(clients []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID
+
+// lockWays has a way to lock for each path that requests take to Redis.
+var lockWays = map[string]lockWay{
+	"Mutex": func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		return func(ctx context.Context, id string, fn contextCall) error {
+			return warlock.NewMutex(c[0], locktest.Prefix+id, ttl, log).Do(ctx, fn)
+		}
+	},
+	"TryDo": func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		return func(ctx context.Context, id string, fn contextCall) error {
+			ran, err := warlock.TryDo(ctx, c[0], locktest.Prefix+id, ttl, fn, log)
+			if !ran && err == nil {
+				return warlock.ErrNotAcquired
+			}
+			return err
+		}
+	},
+	"Keyed": func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		return warlock.NewKeyed(c[0], locktest.Prefix, ttl, log).Do
+	},
+	"DoAll": func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		k := warlock.NewKeyed(c[0], locktest.Prefix, ttl, log)
+		return func(ctx context.Context, id string, fn contextCall) error {
+			return k.DoAll(ctx, []string{id, id + " too"}, fn)
+		}
+	},
+	"WithLimit":    doWithOption(warlock.WithLimit(1)),
+	"WithReplicas": doWithOption(warlock.WithReplicas(1)),
+	"wrapper": func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		return warlock.NewKeyed(new(wrap(c[0])), locktest.Prefix, ttl, log).Do
+	},
+	"quorum": func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		return warlock.NewQuorumKeyed(c, locktest.Prefix, ttl, warlock.QuorumPersistent(), log).Do
+	},
+}
+
+func doWithOption(option warlock.Option) lockWay {
+	return func(c []redis.UniversalClient, ttl time.Duration, log warlock.Option) lockByID {
+		return func(ctx context.Context, id string, fn contextCall) error {
+			return warlock.Do(ctx, c[0], locktest.Prefix+id, ttl, fn, option, log)
 		}
 	}
 }
 
-// silenceAndAdd silences client's connections, and adds n to its main pool that work. Commands
-// get the silent ones first, unless healthyFirst is set.
-func silenceAndAdd(
-	t *testing.T, s *redistest.Server, client *redis.Client, n int, healthyFirst bool,
-) {
-	silent := takeConnections(t, client, int(client.PoolStats().IdleConns))
-	s.Link.Silence()
-	healthy := takeConnections(t, client, n)
-	if healthyFirst { // the pool is a stack
-		silent, healthy = healthy, silent
+// lockWith returns the lockByID of one of lockWays on a single server. It logs nothing.
+func lockWith(way string, client redis.UniversalClient) lockByID {
+	return lockWays[way]([]redis.UniversalClient{client}, staleTTL, silently)
+}
+
+// hold takes n locks at once. release unlocks them at once, and requires that none was lost.
+func (lock lockByID) hold(t *testing.T, n int) (release func()) {
+	var locking, holding sync.WaitGroup
+	ctx, unlock := context.WithCancel(context.Background())
+	for i := range n {
+		locking.Add(1)
+		locked := sync.OnceFunc(locking.Done)
+		holding.Go(func() {
+			defer locked()
+			err := lock(context.Background(), fmt.Sprint("held:", i), func(context.Context) error {
+				locked()
+				<-ctx.Done()
+				return nil
+			})
+			if err != nil {
+				t.Errorf("lock %d: %v", i, err)
+			}
+		})
 	}
-	healthy()
-	silent()
+	locking.Wait()
+	release = func() {
+		unlock()
+		holding.Wait()
+	}
+	t.Cleanup(release)
+	return release
+}
+
+// callEvery starts call at each interval for d, each time with a new ID, and waits for all calls.
+func callEvery(interval, d time.Duration, call func(id string)) {
+	var calls sync.WaitGroup
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(interval) {
+		id := fmt.Sprint(time.Now().UnixNano())
+		calls.Go(func() { call(id) })
+	}
+	calls.Wait()
+}
+
+// A staleLock is a lock that is held.
+type staleLock struct {
+	ctx     context.Context
+	release func(context.Context) error
+}
+
+// staleKinds have functions that take n locks with the first client.
+var staleKinds = map[string]func(*testing.T, []redis.UniversalClient, int) []staleLock{
+	"Mutex": holdEach(locktest.Kinds["Mutex"]),
+	"Keyed": holdEach(locktest.Kinds["Keyed"]),
+}
+
+func holdEach(kind locktest.Kind) func(*testing.T, []redis.UniversalClient, int) []staleLock {
+	return func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
+		p := kind(clients[0], staleTTL, silently)
+		for i := range n {
+			f, _ := p.Lock(fmt.Sprint(i))
+			all = append(all, staleLock{locktest.MustLock(t, f).Context(), f.UnlockContext})
+		}
+		return all
+	}
+}
+
+// takesAtMost calls f, and fails the test if that takes longer than limit.
+func takesAtMost(t *testing.T, limit time.Duration, what string, f func()) {
+	t.Helper()
+	began := time.Now()
+	f()
+	if took := time.Since(began); took > limit {
+		t.Errorf("%s took %v, want at most %v", what, took, limit)
+	}
+}
+
+// connectionsInUse returns how many connections have been taken from each pool of client.
+func connectionsInUse(client redis.UniversalClient) (main, pipelines uint32) {
+	s := client.PoolStats()
+	return s.TotalConns - s.IdleConns, s.PipelineStats.TotalConns - s.PipelineStats.IdleConns
 }

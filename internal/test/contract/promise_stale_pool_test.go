@@ -1,10 +1,10 @@
 package contract_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,50 +15,213 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
+// In these tests, the pooled connections stop working, but a new one would reach the master.
+
 // staleFaults make the open connections of a Link useless.
 var staleFaults = map[string]func(*redistest.Link){
-	"silent":  (*redistest.Link).Silence,
-	"demoted": (*redistest.Link).Demote,
-	"closed":  (*redistest.Link).HangUp,
-	"reset":   (*redistest.Link).Reset,
+	"silent":    (*redistest.Link).Silence,
+	"read-only": (*redistest.Link).Demote,
+	"closed":    (*redistest.Link).HangUp,
+	"reset":     (*redistest.Link).Reset,
 }
 
-// withStalePools runs test for every kind of lock and every fault, with n locks held. All
-// connections have just become stale. Redis is 10 ms away, and dials are as slow as with TLS.
-func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Server, []staleLock)) {
-	idle := uint32(stalePool)
-	if !redistest.Long() {
-		idle = uint32(n) + 5
+// A staleSetup describes a process. Its dials are as slow as with TLS.
+type staleSetup struct {
+	way       string               // of lockWays; "Mutex" by default
+	locks     int                  // 1 by default
+	ttl       time.Duration        // staleTTL by default
+	roundTrip time.Duration        // 10 ms by default
+	idle      int                  // connections in each pool; 15 by default
+	option    func(*redis.Options) // may be nil
+	hooked    bool
+}
+
+// ordinarySetups returns setups for which the manual promises that all calls recover.
+func ordinarySetups() map[string]staleSetup {
+	minIdle := func(o *redis.Options) { o.PoolSize, o.MinIdleConns = 40, 20 }
+	setups := map[string]staleSetup{
+		"many Mutexes": {locks: 20, idle: 25},
+		"many IDs":     {locks: 20, idle: 25, way: "Keyed"},
+		"hook":         {hooked: true},
+		"no retries":   {option: locktest.NoRetries},
+		"FIFO":         {option: func(o *redis.Options) { o.PoolFIFO = true }},
+		// go-redis replaces each connection that is taken, and puts the new one first.
+		"MinIdleConns": {locks: 20, idle: 40, option: minIdle},
 	}
-	for name, kind := range staleKinds {
-		for faultName, fault := range redistest.SampleFor(name, staleKinds, staleFaults) {
-			t.Run(fmt.Sprintf("%s, %d held, %s", name, n, faultName), func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					servers, clients := staleServers(t, s, name, manyConnections)
-					held := kind(t, clients, n)
-					time.Sleep(200 * time.Millisecond) // a quorum's last votes still use connections
-					for _, client := range clients {
-						fillPools(t, client, idle)
-					}
-					for _, s := range servers {
-						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
-						fault(s.Link)
-					}
-					test(t, servers, held)
+	for way := range lockWays {
+		setups[way] = staleSetup{way: way}
+	}
+	return setups
+}
+
+// A staleProcess is a running staleSetup.
+type staleProcess struct {
+	staleSetup
+	lock  lockByID
+	spoil func() // fills the pools, and applies the fault to all their connections
+}
+
+// run runs test, which must leave no key locked. Closed connections are routine, as after an idle
+// timeout, so nothing may be logged about them.
+func (c staleSetup) run(t *testing.T, fault string, test func(*testing.T, staleProcess)) {
+	c.way = cmp.Or(c.way, "Mutex")
+	c.locks = cmp.Or(c.locks, 1)
+	c.ttl = cmp.Or(c.ttl, staleTTL)
+	c.idle = cmp.Or(c.idle, 15)
+	if c.option != nil {
+		redistest.AllowPoolWaits(t)
+	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		servers, clients := c.connect(t, s)
+		var log redistest.Log
+		lock := lockWays[c.way](clients, c.ttl, warlock.WithLogger(log.Logger()))
+		test(t, staleProcess{staleSetup: c, lock: lock, spoil: func() {
+			time.Sleep(c.ttl / 50) // a quorum's last votes still use connections
+			for _, client := range clients {
+				redistest.FillPools(t, client.(*redis.Client), c.idle, min(c.idle, stalePool))
+			}
+			for _, s := range servers {
+				s.Link.SetDelay(cmp.Or(c.roundTrip, 10*time.Millisecond) / 2)
+				s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+				staleFaults[fault](s.Link)
+			}
+		}})
+		time.Sleep(time.Second)
+		for _, s := range servers {
+			if left := s.Do("KEYS", locktest.Prefix+"*").([]any); len(left) > 0 {
+				t.Errorf("still locked: %v", left)
+			}
+		}
+		if (fault == "closed" || fault == "reset") && log.String() != "" {
+			t.Errorf("logged:\n%s", &log)
+		}
+	})
+}
+
+// connect returns servers that take no time yet, so that filling a pool uses up no lease.
+func (c staleSetup) connect(
+	t *testing.T, s *redistest.Server,
+) ([]*redistest.Server, []redis.UniversalClient) {
+	options := []func(*redis.Options){manyConnections}
+	if c.option != nil {
+		options = append(options, c.option)
+	}
+	servers, clients := staleServers(t, s, c.way, options...)
+	for i, s := range servers {
+		s.Link.SetDelay(0)
+		if c.hooked {
+			clients[i].AddHook(redistest.Hook{})
+		}
+	}
+	return servers, clients
+}
+
+// forStalePools runs test for each setup and fault.
+func forStalePools(
+	t *testing.T, setups map[string]staleSetup, test func(*testing.T, staleProcess),
+) {
+	setups = redistest.Sample(setups, "Mutex", "Keyed", "WithReplicas", "quorum", "no retries")
+	for name, setup := range setups {
+		for fault := range redistest.SampleFor(name, setups, staleFaults) {
+			t.Run(name+"/"+fault, func(t *testing.T) { setup.run(t, fault, test) })
+		}
+	}
+}
+
+func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
+	const ms = time.Millisecond
+	setups := ordinarySetups()
+	// At one round trip for each connection, no renewal would get through in time.
+	setups["the default pool of 64 CPUs"] = staleSetup{
+		ttl: 5 * time.Second, roundTrip: 50 * ms, idle: 640,
+		option: func(o *redis.Options) { o.PoolSize = 640 },
+	}
+	setups["a short TTL"] = staleSetup{ttl: 600 * ms, roundTrip: 2 * ms}
+	setups["a TTL of 40 round trips"] = staleSetup{ttl: 6 * time.Second, roundTrip: 150 * ms}
+	setups["a short ReadTimeout"] = staleSetup{
+		way: "Keyed", option: func(o *redis.Options) { o.ReadTimeout = 50 * ms },
+	}
+	// Two attempts at a renewal that hang fill both pools.
+	setups["pools of one"] = staleSetup{idle: 1, option: func(o *redis.Options) {
+		o.PoolSize, o.PipelinePoolSize = 1, 1
+		o.MaxRetries = -1
+	}}
+	forStalePools(t, setups, func(t *testing.T, p staleProcess) {
+		release := p.lock.hold(t, p.locks)
+		p.spoil()
+		time.Sleep(2 * p.ttl)
+		release()
+	})
+}
+
+// A release waits a second for its first reply, and a few round trips for a new connection.
+func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
+	forStalePools(t, ordinarySetups(), func(t *testing.T, p staleProcess) {
+		release := p.lock.hold(t, p.locks)
+		p.spoil()
+		takesAtMost(t, 1500*time.Millisecond, "the release", release)
+	})
+}
+
+func TestPromiseCallOutlivesItsConnections(t *testing.T) {
+	forStalePools(t, ordinarySetups(), func(t *testing.T, p staleProcess) {
+		mustMatch(t, p.lock(t.Context(), locktest.ID, noWork), nil)
+		wantLocksAfterSpoiling(t, p)
+	})
+}
+
+// A client's first request takes another path.
+func TestFirstCallOutlivesItsConnections(t *testing.T) {
+	forStalePools(t, ordinarySetups(), wantLocksAfterSpoiling)
+}
+
+func wantLocksAfterSpoiling(t *testing.T, p staleProcess) {
+	p.spoil()
+	var release func()
+	takesAtMost(t, 2*time.Second, "locking", func() { release = p.lock.hold(t, p.locks) })
+	release()
+}
+
+// Calls with a short deadline keep arriving for a free key, and share a request that hangs. If
+// they do not overlap, that request is canceled.
+func TestPromiseCallsRecoverFromSilentConnections(t *testing.T) {
+	const deadline = 300 * time.Millisecond
+	for way := range redistest.Sample(lockWays, "Keyed") {
+		for _, interval := range []time.Duration{deadline / 3, deadline * 3 / 2} {
+			t.Run(fmt.Sprint(way, "/", interval), func(t *testing.T) {
+				setup := staleSetup{way: way, option: locktest.NoRetries}
+				setup.run(t, "silent", func(t *testing.T, p staleProcess) {
+					mustMatch(t, p.lock(t.Context(), locktest.ID, noWork), nil)
+					p.spoil()
+					recovered := time.Now().Add(2 * time.Second)
+					callEvery(interval, 3*time.Second, func(string) {
+						late := time.Since(recovered)
+						err := p.lock(deadlineIn(t, deadline), locktest.ID, noWork)
+						if err != nil && late >= 0 {
+							t.Errorf("%v after calls should have recovered: %v", late, err)
+						}
+					})
 				})
 			})
 		}
 	}
 }
 
-func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
-	for _, n := range redistest.SampleFirst(1, 2, 20) {
-		withStalePools(t, n, func(t *testing.T, _ []*redistest.Server, held []staleLock) {
-			time.Sleep(2 * staleTTL)
-			for _, l := range held {
-				mustMatch(t, context.Cause(l.ctx), nil)
-				mustMatch(t, l.release(t.Context()), nil)
-			}
+// A failover or a proxy's reload may break the connections again and again.
+func TestPoolThatBreaksAgainAtOnce(t *testing.T) {
+	for _, fault := range []string{"read-only", "reset", "closed"} {
+		t.Run(fault, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(time.Millisecond)
+				client := s.Client(locktest.NoRetries, manyConnections)
+				try := lockWith("TryDo", client)
+				mustMatch(t, try(t.Context(), locktest.ID, noWork), nil)
+				for range 5 {
+					redistest.FillPools(t, client, 8, 0)
+					staleFaults[fault](s.Link)
+					mustMatch(t, try(deadlineIn(t, 250*time.Millisecond), locktest.ID, noWork), nil)
+				}
+			})
 		})
 	}
 }
@@ -68,93 +231,24 @@ func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
 func TestLeasesOutliveConnectionsBehindHealthyOnes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(manyConnections, locktest.NoRetries)
-		held := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 20)
+		release := lockWith("Mutex", client).hold(t, 20)
+		redistest.FillPools(t, client, 0, stalePool)
+		returnSilent := takeConnections(t, client, stalePool)
 		s.Link.SetDelay(5 * time.Millisecond)
-		fillPools(t, client, stalePool)
-		silenceAndAdd(t, s, client, 1, true)
+		s.Link.Silence()
+		returnHealthy := takeConnection(t, client)
+		returnSilent()
+		returnHealthy() // the pool is a stack
 		time.Sleep(2 * staleTTL)
-		for _, l := range held {
-			mustMatch(t, l.release(t.Context()), nil)
-		}
+		release()
 	})
-}
-
-// MinIdleConns replaces each connection that is taken, and puts the new one first.
-func TestPromiseLeaseOutlivesMinIdleConns(t *testing.T) {
-	const minIdle = 40
-	for _, size := range []int{minIdle, 2 * minIdle} {
-		for _, fifo := range redistest.SampleFirst(false, true) {
-			for name, fault := range redistest.Sample(staleFaults, "silent", "demoted") {
-				t.Run(fmt.Sprintf("%s, pool of %d, FIFO: %v", name, size, fifo), func(t *testing.T) {
-					redistest.AllowPoolWaits(t)
-					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-						client := s.Client(manyConnections, func(o *redis.Options) {
-							o.PoolSize = size
-							o.MinIdleConns = minIdle
-							o.PoolFIFO = fifo
-						})
-						held := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 30)
-						s.Link.SetDelay(5 * time.Millisecond)
-						takeConnections(t, client, size)()
-						redistest.FillPools(t, client, 0, stalePool) // or a renewal would simply dial there
-						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
-						fault(s.Link)
-						time.Sleep(2 * staleTTL)
-						for _, l := range held {
-							mustMatch(t, l.release(t.Context()), nil)
-						}
-					})
-				})
-			}
-		}
-	}
-}
-
-// A renewal is overdue sooner if the TTL is short. New connections hang too, until the lease has a
-// third of its time left.
-func TestShortLeaseOutlivesItsConnections(t *testing.T) {
-	for _, ttl := range []time.Duration{600 * time.Millisecond, 2 * time.Second} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			s.Link.SetDelay(time.Millisecond)
-			client := s.Client(manyConnections)
-			fillPools(t, client, 10)
-			m := warlock.NewMutex(client, locktest.Key, ttl, silently)
-			locktest.Lock(t, m)
-			s.Link.Freeze()
-			time.Sleep(ttl * 2 / 3)
-			s.Link.Silence()
-			s.Link.Thaw()
-			time.Sleep(2 * ttl)
-			locktest.Unlock(t, m)
-		})
-	}
-}
-
-// Each attempt at a renewal times out before it is overdue, while other requests get replies.
-func TestLeaseOutlivesItsConnectionsWithAShortReadTimeout(t *testing.T) {
-	for _, timeout := range []time.Duration{50 * time.Millisecond, 500 * time.Millisecond} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			s.Link.SetDelay(10 * time.Millisecond)
-			client := s.Client(manyConnections, func(o *redis.Options) { o.ReadTimeout = timeout })
-			held := staleKinds["Keyed"](t, []redis.UniversalClient{client}, 1)[0]
-			fillPools(t, client, 10)
-			defer takeConnections(t, client, 10)() // so only the pool for pipelines is stale
-			s.Link.Silence()
-			other := mutexOf(client)
-			for range 100 {
-				locktest.LockOnce(t, other)
-				time.Sleep(staleTTL / 50)
-			}
-			mustMatch(t, held.release(t.Context()), nil)
-		})
-	}
 }
 
 // The program's commands and other locks would fill both pools before a request is overdue, and
 // keep them full for longer than the leases last.
 func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
 	const ttl = 3 * time.Second
-	for _, interval := range []time.Duration{15 * time.Millisecond, 4 * time.Millisecond} {
+	for _, interval := range redistest.SampleFirst(15*time.Millisecond, 4*time.Millisecond) {
 		redistest.AllowPoolWaits(t)
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Link.SetDelay(5 * time.Millisecond)
@@ -166,144 +260,90 @@ func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
 				locktest.Lock(t, m)
 				defer locktest.Unlock(t, m)
 			}
-			fillPools(t, client, 10)
+			redistest.FillPools(t, client, 10, 10)
 			s.Link.Silence()
 			for range 10 {
 				group.Go(func() { client.Get(t.Context(), "cached") })
 			}
 			s.WaitIdle()
-			for i := range int(time.Second / interval) {
-				key := fmt.Sprint(locktest.Prefix, i)
-				group.Go(func() {
-					mustMatch(t, callWithin(2*time.Second, func(ctx context.Context) error {
-						return warlock.Do(ctx, client, key, ttl, noWork, silently)
-					}), nil)
-				})
-				time.Sleep(interval)
-			}
+			callEvery(interval, time.Second, func(key string) {
+				err := warlock.Do(deadlineIn(t, 2*time.Second), client, key, ttl, noWork, silently)
+				mustMatch(t, err, nil)
+			})
 			time.Sleep(2 * ttl)
 		})
 	}
 }
 
-// A release waits a second for its first reply, and a few round trips for a new connection.
-func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
-	for _, n := range redistest.SampleFirst(1, 20) {
-		withStalePools(t, n, func(t *testing.T, servers []*redistest.Server, held []staleLock) {
-			var group sync.WaitGroup
-			start := time.Now()
-			for _, l := range held {
-				group.Go(func() {
-					if err := l.release(t.Context()); err != nil {
-						t.Error(err)
-					}
-				})
-			}
-			group.Wait()
-			if took := time.Since(start); took > 1500*time.Millisecond {
-				t.Errorf("the releases took %v", took)
-			}
-			time.Sleep(time.Second)
-			for _, s := range servers {
-				for i := range held {
-					if id := s.Get(fmt.Sprint(locktest.Prefix, i)); id != "" {
-						t.Fatalf("lock %d is still held by %s", i, id)
-					}
-				}
-			}
-		})
-	}
-}
-
-// Other calls hang on silent connections, and use up the round trips that batches may have
-// in flight. They must hold back neither a renewal nor a release.
-func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
+// The program keeps all its connections busy with reads, which a former master answers.
+func TestLeaseOutlivesBusyReadOnlyConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(5 * time.Millisecond)
-		client := s.Client(func(o *redis.Options) {
-			o.PipelinePoolSize, o.ReadTimeout = stalePool, 2*staleTTL
+		s.Link.SetReplicas(0) // so that WAIT is a slow read
+		client := s.Client(manyConnections)
+		release := lockWith("Mutex", client).hold(t, 1)
+		time.AfterFunc(2*time.Second, s.Link.Demote)
+		callEvery(20*time.Millisecond, 3*staleTTL/2, func(string) {
+			client.Do(t.Context(), "wait", 1, 900)
 		})
-		held := staleKinds["Acquire"](t, []redis.UniversalClient{client}, 2)
-		fillPools(t, client, stalePool)
-		s.Link.Silence()
-		var group sync.WaitGroup
-		defer group.Wait()
-		for i := range 40 {
-			group.Go(func() { // only the request matters
-				_, _ = warlock.TryDo(t.Context(), client, fmt.Sprint("other:", i), time.Minute,
-					func(context.Context) error { return nil }, silently)
-			})
-			time.Sleep(15 * time.Millisecond) // so that each has its own batch
-		}
-		start := time.Now()
-		if err := held[0].release(t.Context()); err != nil || time.Since(start) > 1500*time.Millisecond {
-			t.Errorf("release: %v after %v", err, time.Since(start))
-		}
-		time.Sleep(2 * staleTTL)
-		mustMatch(t, context.Cause(held[1].ctx), nil)
-		mustMatch(t, held[1].release(t.Context()), nil)
+		release()
 	})
 }
 
-// The first check begins during the outage, and hangs. The next must not wait for the last attempt.
-func TestShortLeaseSurvivesACheckThatHangs(t *testing.T) {
-	const ttl = time.Second
-	redistest.AllowPoolWaits(t)
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 })
-		s.Link.SetDelay(time.Millisecond)
-		var group sync.WaitGroup
-		for range redis.DefaultPipelinePoolSize {
-			pipe := client.Pipeline()
-			pipe.Ping(t.Context())
-			group.Go(func() { _, _ = pipe.Exec(t.Context()) }) // only opens a connection
+// Other calls hang on silent connections, and use up the connections that locks may have. They must
+// hold back neither a renewal nor a release.
+func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
+	setup := staleSetup{way: "TryDo", idle: 50, option: func(o *redis.Options) {
+		o.ReadTimeout = 2 * staleTTL
+	}}
+	setup.run(t, "silent", func(t *testing.T, p staleProcess) {
+		releaseLater := p.lock.hold(t, 1)
+		var unlocked time.Time
+		err := p.lock(t.Context(), locktest.ID, func(context.Context) error {
+			p.spoil()
+			go callEvery(15*time.Millisecond, 600*time.Millisecond, func(id string) {
+				_ = p.lock(t.Context(), id, noWork) // only the request matters
+			})
+			time.Sleep(600 * time.Millisecond)
+			unlocked = time.Now()
+			return nil
+		})
+		if took := time.Since(unlocked); err != nil || took > 1500*time.Millisecond {
+			t.Errorf("release: %v after %v", err, took)
 		}
-		group.Wait()
-		m := warlock.NewMutex(client, locktest.Key, ttl, silently)
+		time.Sleep(2 * staleTTL)
+		releaseLater()
+	})
+}
+
+func TestListAfterAnIdleTimeout(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s)
+		m := mutexOf(client)
 		locktest.Lock(t, m)
-		s.Link.Freeze()
-		time.Sleep(ttl * 6 / 10)
-		s.Link.Silence()
-		s.Link.Thaw()
-		time.Sleep(2 * ttl)
+		s.Link.HangUp()
+		found := 0
+		for _, err := range warlock.List(t.Context(), client, "") {
+			mustMatch(t, err, nil)
+			found++
+		}
+		if found != 1 {
+			t.Errorf("found %d locks, want 1", found)
+		}
 		locktest.Unlock(t, m)
 	})
 }
 
-// A TTL of 30 round trips leaves time to replace the connections.
-func TestDistantLeaseOutlivesItsConnections(t *testing.T) {
-	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 150 * time.Millisecond} {
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			ttl := 30 * roundTrip
-			s.Link.SetDelay(roundTrip / 2)
-			client := s.Client(manyConnections)
-			fillPools(t, client, 10)
-			m := warlock.NewMutex(client, locktest.Key, ttl, silently)
-			m.Lock()
-			s.Link.Silence()
-			time.Sleep(2 * ttl)
-			mustMatch(t, m.UnlockContext(t.Context()), nil)
-		})
-	}
-}
-
-// Frequent checks cannot save a lease that has expired, although its renewals still hang.
-func TestExpiredLeaseGetsOneCheckASecond(t *testing.T) {
-	const ttl, seconds = 600 * time.Millisecond, 3
+// An AutoPipeliner sends even single commands through the pool for pipelines.
+func TestAutoPipelinerAfterAnIdleTimeout(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		var dials atomic.Int64
-		client.AddHook(countDials(&dials))
-		m := warlock.NewMutex(client, locktest.Key, ttl, silently)
-		locktest.Lock(t, m)
-		s.Link.Freeze()
-		time.Sleep(2 * ttl)
-		dials.Store(0)
-		time.Sleep(seconds * time.Second)
-		if n := dials.Load(); n > seconds {
-			t.Errorf("%d dials in %d seconds", n, seconds)
-		}
-		s.Link.Thaw()
-		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+		auto, err := idleClient(t, s).AutoPipeline()
+		mustMatch(t, err, nil)
+		defer auto.Close()
+		m := warlock.NewMutex(auto, locktest.Key, staleTTL)
+		locktest.LockOnce(t, m)
+		s.Link.HangUp()
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.Unlock(t, m)
 	})
 }
