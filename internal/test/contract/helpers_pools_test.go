@@ -18,7 +18,6 @@ import (
 const (
 	staleTTL  = 10 * time.Second
 	stalePool = 100 // idle connections in each of a client's two pools
-	lostSends = 5   // how often a request is sent if it keeps losing its connection
 )
 
 // oneConnection limits a client to one pooled connection and disables the pipeline pool.
@@ -177,29 +176,6 @@ func callEvery(interval, d time.Duration, call func(id string)) {
 		calls.Go(func() { call(id) })
 	}
 	calls.Wait()
-}
-
-// A staleLock is a lock that is held.
-type staleLock struct {
-	ctx     context.Context
-	release func(context.Context) error
-}
-
-// staleKinds have functions that take n locks with the first client.
-var staleKinds = map[string]func(*testing.T, []redis.UniversalClient, int) []staleLock{
-	"Mutex": holdEach(locktest.Kinds["Mutex"]),
-	"Keyed": holdEach(locktest.Kinds["Keyed"]),
-}
-
-func holdEach(kind locktest.Kind) func(*testing.T, []redis.UniversalClient, int) []staleLock {
-	return func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
-		p := kind(clients[0], staleTTL, silently)
-		for i := range n {
-			f, _ := p.Lock(fmt.Sprint(i))
-			all = append(all, staleLock{locktest.MustLock(t, f).Context(), f.UnlockContext})
-		}
-		return all
-	}
 }
 
 // takesAtMost calls f, and fails the test if that takes longer than limit.
