@@ -1,6 +1,11 @@
 package main
 
 import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,5 +76,51 @@ func TestMistakesWhileWaiting(t *testing.T) {
 		c := beginAt(t, sourceAt(url), "wait k")
 		defer c.cancel()
 		awaitMessage(t, c, hint)
+	}
+}
+
+// Both hang up, but only the TLS port is a reason for top or serve not to start.
+func TestTLSPortIsToldFromAProxyWithoutRedis(t *testing.T) {
+	t.Parallel()
+	proxy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer proxy.Close()
+	go func() {
+		for conn, err := proxy.Accept(); err == nil; conn, err = proxy.Accept() {
+			_, _ = io.ReadFull(conn, make([]byte, 1))
+			conn.Close()
+		}
+	}()
+	ca := redistest.NewCA(t)
+	secure := redistest.StartTLS(t, ca, ca.Issue(loopback))
+	for addr, want := range map[string]bool{secure.TLSAddr: true, proxy.Addr().String(): false} {
+		source := sourceAt("redis://" + addr + "?max_retries=-1")
+		client, err := source.Open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = source.Check(t.Context(), client)
+		if (err != nil) != want || want && !strings.Contains(err.Error(), "rediss://") {
+			t.Errorf("%s: %v", addr, err)
+		}
+		client.Close()
+	}
+}
+
+func TestTLSHintIsGivenOnce(t *testing.T) {
+	const timeout = "redis: all sentinels are unreachable: %w"
+	for _, c := range []struct {
+		url string
+		err error
+	}{
+		{"redis://db", io.EOF},
+		{"redis://db", fmt.Errorf("%w: does the server require TLS?", io.EOF)},
+		{"rediss://db?master=main", fmt.Errorf(timeout, context.DeadlineExceeded)},
+	} {
+		if got := sourceAt(c.url).Explain(c.err); strings.Count(got.Error(), "TLS") != 1 {
+			t.Errorf("%s: %v", c.url, got)
+		}
 	}
 }

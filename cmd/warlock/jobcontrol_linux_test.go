@@ -48,10 +48,18 @@ func (sh shell) foreground() {
 	sh.t.Helper()
 	sh.types("fg\n")
 	sh.shows("$RUN")
-	redistest.Eventually(sh.t, func() bool {
-		group, err := unix.IoctlGetInt(int(sh.keys.Fd()), unix.TIOCGPGRP)
-		return err == nil && group != sh.Cmd.Process.Pid
-	}, "the job has the terminal")
+	hasTerminal := func() bool { return sh.foregroundGroup() != sh.Cmd.Process.Pid }
+	redistest.Eventually(sh.t, hasTerminal, "the job has the terminal")
+}
+
+// foregroundGroup returns the process group that has the terminal.
+func (sh shell) foregroundGroup() int {
+	sh.t.Helper()
+	group, err := unix.IoctlGetInt(int(sh.keys.Fd()), unix.TIOCGPGRP)
+	if err != nil {
+		sh.t.Fatal(err)
+	}
+	return group
 }
 
 // wantStatus waits for the prompt, and checks the exit status of the last job.
@@ -108,6 +116,11 @@ var scenarios = map[string]func(sh shell){
 		sh.foreground()
 		sh.wantCatReads()
 	},
+	"read in a pipeline": func(sh shell) {
+		sh.types("$RUN cat $GO - | cat\n")
+		sh.shows("go\r\n")
+		sh.wantCatReads()
+	},
 	"stop and interrupt a pipeline": func(sh shell) {
 		sh.types("$RUN tail -f $GO | cat\n")
 		sh.shows("go\r\n")
@@ -129,6 +142,30 @@ var scenarios = map[string]func(sh shell){
 		sh.wantStatus(130)
 		wantLock(sh.t, sh.s, "k", 0, 0)
 	},
+	"a leftover reads": func(sh shell) {
+		sh.types("mkfifo gate; $RUN sh -c 'cat gate $GO - </dev/tty &'\n")
+		sh.shows("until these processes exit")
+		if err := os.WriteFile(sh.Cmd.Dir+"/gate", nil, 0); err != nil {
+			sh.t.Fatal(err)
+		}
+		sh.shows("go\r\n")
+		sh.wantCatReads()
+	},
+	"interrupt after a leftover has read": func(sh shell) {
+		sh.types("mkfifo gate; $RUN sh -c 'timeout 1000 sleep 1000 & cat gate $GO - </dev/tty &'\n")
+		sh.shows("until these processes exit")
+		own := sh.foregroundGroup()
+		if err := os.WriteFile(sh.Cmd.Dir+"/gate", nil, 0); err != nil {
+			sh.t.Fatal(err)
+		}
+		sh.types("hello\n")
+		sh.shows("hello\r\n")
+		sh.types(controlD)
+		isBack := func() bool { return sh.foregroundGroup() == own }
+		redistest.Eventually(sh.t, isBack, "warlock takes the terminal back")
+		sh.types(controlC)
+		sh.wantStatus(130)
+	},
 	"modes are restored": func(sh shell) {
 		sh.types("$RUN sh -c 'stty raw; kill -9 $$'; echo status=$?; stty -a\n")
 		sh.shows("status=137")
@@ -143,4 +180,14 @@ func TestTerminal(t *testing.T) {
 			play(startShell(t, redistest.Start(t)))
 		})
 	}
+}
+
+// Without a shell, nothing could resume a stopped command, so warlock does at once.
+func TestStopWithoutAShell(t *testing.T) {
+	t.Parallel()
+	x := inTerminal(t, runScript(redistest.Start(t), "echo go; read line; echo got $line"))
+	x.shows("go\r\n")
+	x.types(controlZ + "it\n")
+	x.shows("got it")
+	x.WantExit(0)
 }

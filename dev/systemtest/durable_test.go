@@ -3,6 +3,8 @@ package systemtest
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -136,4 +138,50 @@ func TestRenewalThatChangesNothingNeedsTheReplica(t *testing.T) {
 			_ = l.Release(t.Context())
 		})
 	}
+}
+
+func wantLeases(t *testing.T, s *redistest.Server, leases *sync.Map) {
+	t.Helper()
+	for key, id := range leases.Range {
+		if got := s.Get(key.(string)); got != id {
+			t.Fatalf("the new master has %q for %s, want %q", got, key, id)
+		}
+	}
+}
+
+// Promise: durability. A lock that all replicas acknowledged survives a Sentinel failover.
+func TestPromiseAFailoverKeepsDurableLocks(t *testing.T) {
+	t.Parallel()
+	master, replicas := redistest.StartReplicated(t, 2)
+	sentinel := master.StartSentinel("invoices")
+	admin := redis.NewSentinelClient(&redis.Options{Addr: sentinel.Addr})
+	defer admin.Close()
+	redistest.Eventually(t, func() bool {
+		return len(admin.Replicas(t.Context(), "invoices").Val()) == len(replicas)
+	}, "Sentinel knows the replicas")
+	client := redis.NewFailoverClient(&redis.FailoverOptions{
+		MasterName: "invoices", SentinelAddrs: []string{sentinel.Addr},
+	})
+	defer client.Close()
+	leases := underLoad(t, master.Kill, client, warlock.WithReplicas(2))
+	next := -1
+	redistest.Eventually(t, func() bool {
+		admin.Failover(t.Context(), "invoices") // fails until a replica qualifies, and once started
+		next = slices.IndexFunc(replicas, func(s *redistest.Server) bool {
+			return s.Info("role") == "master"
+		})
+		return next >= 0
+	}, "there is a new master")
+	wantLeases(t, replicas[next], leases)
+}
+
+func TestPromiseAFailoverOfAClusterKeepsDurableLocks(t *testing.T) {
+	t.Parallel()
+	master, addrs, replicas := replicatedCluster(t, 1)
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})
+	defer client.Close()
+	leases := underLoad(t, master.Kill, client, warlock.WithReplicas(1))
+	replicas[0].Do("CLUSTER", "FAILOVER", "TAKEOVER")
+	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replicas[0]) }, "it takes over")
+	wantLeases(t, replicas[0], leases)
 }

@@ -117,11 +117,7 @@ func testPlannedFailover(t *testing.T, opts []warlock.Option) {
 	if next < 0 {
 		t.Fatal("there is no master")
 	}
-	for key, id := range leases.Range {
-		if got := replicas[next].Get(key.(string)); got != id {
-			t.Fatalf("the new master has %q for %s, want %q", got, key, id)
-		}
-	}
+	wantLeases(t, replicas[next], leases)
 	locktest.Unlock(t, holder)
 	if id := replicas[next].Get(locktest.Key); id != "" {
 		t.Errorf("the release was lost: the new master has %s", id)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -60,8 +61,11 @@ func printed(p *child.Process, prefix string) string {
 	}
 }
 
-// A process paused past its TTL finds its lease lost on resuming, and leaves the next holder alone.
-func TestPromisePausedHolderSeesLeaseLost(t *testing.T) {
+// eachHolder runs test, for each lock type, with a child that holds the lock.
+// takeOver waits for the lock and checks that its token is higher than the child's.
+func eachHolder(
+	t *testing.T, test func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex),
+) {
 	for name, newLocker := range holderKinds {
 		t.Run(name, func(t *testing.T) {
 			if child.Role() != "" {
@@ -72,32 +76,92 @@ func TestPromisePausedHolderSeesLeaseLost(t *testing.T) {
 			s := redistest.Start(t)
 			p := child.Rerun(t, childAddr+"="+s.Addr)
 			token, err := strconv.ParseInt(printed(p, "token "), 10, 64)
-			must(t, err)
-			redistest.Stop(t, p.Cmd.Process)
-			m := locktest.NewMutex(s, locktest.LongTTL)
-			if got := locktest.Lock(t, m).Fence(); got <= token {
-				t.Errorf("got token %d after %d", got, token)
+			if err != nil {
+				t.Fatal(err)
 			}
-			redistest.Continue(t, p.Cmd.Process)
-			p.CloseInput()
-			p.WantExit(0)
-			locktest.Unlock(t, m)
+			test(t, p, func() *warlock.Mutex {
+				m := locktest.NewMutex(s, locktest.LongTTL)
+				if got := locktest.Lock(t, m).Fence(); got <= token {
+					t.Errorf("got token %d after %d", got, token)
+				}
+				return m
+			})
 		})
 	}
 }
 
-// Two runs of one program must not take each other's leases for their own.
-func TestPromiseProcessesUseDifferentIDs(t *testing.T) {
-	if child.Role() != "" {
-		m := warlock.NewMutex(childClient(), locktest.Key, locktest.LongTTL)
-		fmt.Println("id", locktest.Lock(t, m).ID())
+func TestHolderIsKilled(t *testing.T) {
+	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
+		p.Kill()
+		locktest.Unlock(t, takeOver())
+	})
+}
+
+// A process paused past its TTL finds its lease lost on resuming, and leaves the next holder alone.
+func TestPromisePausedHolderSeesLeaseLost(t *testing.T) {
+	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
+		redistest.Stop(t, p.Cmd.Process)
+		m := takeOver()
+		redistest.Continue(t, p.Cmd.Process)
+		p.CloseInput()
+		p.WantExit(0)
 		locktest.Unlock(t, m)
+	})
+}
+
+// Readers and writers in several processes exclude each other, and their first lease IDs differ.
+func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
+	if child.Role() != "" {
+		contendInChild(t, childClient())
 		return
 	}
-	env := childAddr + "=" + redistest.Start(t).Addr
-	if id := printed(child.Rerun(t, env), "id "); id == printed(child.Rerun(t, env), "id ") {
-		t.Errorf("both processes used the ID %s", id)
+	s := redistest.Start(t)
+	var children []*child.Process
+	ids := make(map[string]bool)
+	for range 3 {
+		p := child.Rerun(t, childAddr+"="+s.Addr)
+		children, ids[printed(p, "id ")] = append(children, p), true
 	}
+	if len(ids) != len(children) {
+		t.Errorf("%d processes used the IDs %v", len(children), ids)
+	}
+	for _, p := range children {
+		p.CloseInput()
+	}
+	for _, p := range children {
+		p.WantExit(0)
+	}
+}
+
+// contendInChild runs in a child. Holders count themselves in Redis to detect overlaps.
+func contendInChild(t *testing.T, client *redis.Client) {
+	defer client.Close()
+	rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
+	fmt.Println("id", locktest.RLock(t, rw).ID())
+	locktest.RUnlock(t, rw)
+	_, _ = fmt.Scanln() // all children begin together
+	const writer = 1000
+	hold := func(weight int64) func(context.Context) error {
+		return func(ctx context.Context) error {
+			n, err := client.IncrBy(ctx, "inside", weight).Result()
+			if n > writer {
+				t.Errorf("%d writers and %d readers hold the lock", n/writer, n%writer)
+			}
+			return errors.Join(err, client.DecrBy(ctx, "inside", weight).Err())
+		}
+	}
+	var group sync.WaitGroup
+	for range 3 {
+		group.Go(func() {
+			for range 20 {
+				ctx := t.Context()
+				if err := errors.Join(rw.RDo(ctx, hold(1)), rw.Do(ctx, hold(writer))); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	group.Wait()
 }
 
 // A process that is killed while it waits delays nobody, whichever master has the lock.

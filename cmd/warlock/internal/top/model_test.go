@@ -111,3 +111,17 @@ func TestErrorIsNotShownAsNoLocks(t *testing.T) {
 		}
 	}
 }
+
+func TestShortDuration(t *testing.T) {
+	for d, want := range map[time.Duration]string{
+		-time.Second: "0.0s", 0: "0.0s", 9990 * time.Millisecond: "9.9s", 10 * time.Second: "10s",
+		59*time.Second + 999*time.Millisecond: "59s", 61 * time.Second: "1m01s",
+		99*time.Hour + 59*time.Minute: "99h59m", 100 * time.Hour: "4d04h",
+		99*24*time.Hour + 23*time.Hour: "99d23h",
+		365 * 24 * time.Hour:           "365d",
+	} {
+		if got := shortDuration(d); got != want || ansi.StringWidth(got) > 6 {
+			t.Errorf("shortDuration(%v) = %s, want %s", d, got, want)
+		}
+	}
+}
