@@ -102,7 +102,7 @@ func lockWithALateRequest(
 func TestReleaseByIDOutlastsALateRequest(t *testing.T) {
 	const ttl = 9 * time.Second
 	for _, wait := range []time.Duration{0, ttl/3 + time.Millisecond} {
-		sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client := s.Client(failFast)
 			f := newLocker(client, ttl)
 			late := lockWithALateRequest(t, s, client, f)

@@ -13,8 +13,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-type traceKey struct{}
-
 // The context of a Lock has the caller's values, but not its deadline. It keeps them after it has
 // ended, because the work may still be running.
 func TestLockContextHasTheCallersValues(t *testing.T) {

@@ -41,7 +41,7 @@ func TestPromiseDoUnlocksAfterCondWait(t *testing.T) {
 		"released": nil, "retained": {warlock.WithRetention(time.Second)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				f := newLocker(s.Client(), locktest.LongTTL, opts...)
 				for range 3 { // a lock is retained from its second use
 					for _, do := range doMethods(f) {
@@ -81,7 +81,7 @@ func testCondWaitInDo(
 
 // The unlock in fn can only log that the lock was gone, so Do reports it.
 func TestDoReportsALossThatAnInnerUnlockFinds(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
 		err := f.Do(t.Context(), func(context.Context) error {
 			s.Do("FLUSHDB")
@@ -98,7 +98,7 @@ func TestDoReportsALossThatAnInnerUnlockFinds(t *testing.T) {
 func TestDoReportsALossAroundCondWait(t *testing.T) {
 	for _, lose := range []string{"before", "after"} {
 		t.Run(lose, func(t *testing.T) {
-			sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				f := newLocker(s.Client(), heldTTL)
 				err := f.Do(t.Context(), func(context.Context) error {
 					if lose == "after" {

@@ -18,7 +18,7 @@ import (
 
 // Inspect reports who holds a lock, and changes nothing.
 func TestInspect(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		got := locktest.Inspect(t, client, locktest.Key)
 		if got.Mode != warlock.ModeFree || got.Key != locktest.Key || got.Holders != nil {

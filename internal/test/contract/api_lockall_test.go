@@ -261,27 +261,6 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// DoAll runs its function under all locks and returns its error unchanged.
-func TestDoAll(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		k, failed := locktest.NewKeyed(s, locktest.LongTTL), errors.New("the invoice is paid")
-		for _, ids := range [][]string{{"2", "1", "2"}, nil} {
-			err := k.DoAll(t.Context(), ids, func(ctx context.Context) error {
-				wantHeld(t, s, k, ids...)
-				if warlock.LeaseFrom(ctx) != nil {
-					t.Error("the context carries one of the leases")
-				}
-				return failed
-			})
-			if err != failed || k.Len() != 0 {
-				t.Errorf("DoAll(%q): %v, and %d IDs are in use", ids, err, k.Len())
-			}
-		}
-		mustMatch(t, k.DoAll(t.Context(), []string{"1", "{a}:warlock:fence"}, nil), warlock.ErrBadKey)
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
 // The first lost lease ends the context. The error names each lost lease, in one line.
 func TestDoAllLosesLeases(t *testing.T) {
 	const ttl = 9 * time.Second

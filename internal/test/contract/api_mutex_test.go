@@ -1,33 +1,21 @@
 package contract_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
-
-// sampleLockers is like eachLocker, but a plain go test runs only one writer and one reader.
-func sampleLockers(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
-	t.Helper()
-	eachLockerIn(t, redistest.Sample(locktest.Lockers, "Mutex", "Keyed reads"), test)
-}
-
-// wantDeadline fails the test unless l was granted or extended just now, for ttl.
-func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
-	t.Helper()
-	if got, want := time.Until(l.Deadline()), ttl-lease.Margin(ttl); got != want {
-		t.Errorf("the deadline is in %v, want %v", got, want)
-	}
-}
 
 func TestLockUnlock(t *testing.T) {
 	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
@@ -95,7 +83,7 @@ func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
 }
 
 func TestRoundTrips(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
 		mustMatch(t, f.Do(t.Context(), noWork), nil) // loads the scripts
 		expect := func(what string, want int, call func()) {
@@ -136,7 +124,7 @@ func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
 }
 
 func TestExtendLease(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), time.Minute)
 		l := locktest.MustLock(t, f)
 		for _, d := range []time.Duration{time.Hour, time.Minute} { // never shortens the lease
@@ -156,7 +144,7 @@ func TestExtendLease(t *testing.T) {
 
 // A canceled wait reports the cause and leaves nothing behind. A canceled context locks nothing.
 func TestLockContextEnds(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		holder, f := locktest.NewMutex(s, locktest.LongTTL), newLocker(s.Client(), locktest.LongTTL)
 		holder.Lock()
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -202,7 +190,7 @@ func wantPermanentError(t *testing.T, f locktest.Locker, substrings ...string) {
 
 func TestWrongKeyType(t *testing.T) {
 	const fence = "warlock:{" + locktest.Key + "}:fence"
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		for key, advice := range map[string]string{locktest.Key: "another key", fence: fence} {
 			s.Do("RPUSH", key, "an element")
 			wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", advice)
@@ -222,4 +210,42 @@ func TestVetReportsCopies(t *testing.T) {
 	}
 	locktest.Contains(t, string(out), "passes lock by value",
 		"warlock.Mutex", "warlock.RWMutex", "warlock.Keyed")
+}
+
+// A package that sees redis.Client takes seconds to compile: see internal/driver/driver.go.
+func TestOnlyTheEdgeSeesTheClient(t *testing.T) {
+	redistest.SkipUnlessLong(t) // it may have to compile the library
+	redistest.Require(t, "go")
+	const (
+		library = "github.com/warlock-go/warlock"
+		user    = library + "/internal/test/contract/testdata/user"
+		wrapper = "go.shape.struct { *github.com/redis/go-redis/v9.baseClient"
+	)
+	edge := []string{library, library + "/internal/driver"}
+	// The gate turns off inlining, which would hide types that an inlined function brings along.
+	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps",
+		"-gcflags="+library+"/...=", "-f", "{{.ImportPath}} {{.Export}}", user)
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for line := range strings.Lines(string(out)) {
+		name, file, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if !strings.HasPrefix(name, library) {
+			continue
+		}
+		archive, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if bytes.Contains(archive, []byte(wrapper)) {
+			got = append(got, name)
+		}
+	}
+	slices.Sort(got)
+	if !slices.Equal(got, edge) {
+		t.Errorf("wrappers for redis.Client are generated in %q, want only in %q", got, edge)
+	}
 }

@@ -49,7 +49,7 @@ func TestUnlockWrongModeOrID(t *testing.T) {
 }
 
 func TestUnlockAfterExpiryKeepsNextHolder(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		late, next := newLocker(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		token := locktest.MustLock(t, late).Fence()
 		s.Expire(locktest.Key)
@@ -97,7 +97,7 @@ func TestUnlockLongAfterTheExpiry(t *testing.T) {
 
 // Yield releases an idle lock and leaves a held one alone.
 func TestYield(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		mustMatch(t, r.Yield(t.Context()), nil)
 		r.Retain()

@@ -144,7 +144,7 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 		"canceled":     {canceledIn, second / 20, second + second/20, context.Canceled},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				f := newLocker(s.Client(), time.Minute, warlock.WithClock(clockwork.NewFakeClock()))
 				f.Lock()
 				s.Pause()

@@ -122,7 +122,7 @@ func TestWantedByAGoroutine(t *testing.T) {
 
 // With WithRetention, a holder notices another process without waiting for a renewal.
 func TestWantedOfARetainedLock(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newLocker, wantedTTL)
 		r.Retain()
 		l := locktest.MustLock(t, r.Locker)
@@ -138,7 +138,7 @@ func TestWantedOfARetainedLock(t *testing.T) {
 
 // A waiter that arrived before Wanted was called counts too, but not against its own later hold.
 func TestWantedAfterTheWaiterArrived(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f, other := newLocker(s.Client(), wantedTTL), locktest.NewMutex(s, wantedTTL)
 		l := locktest.MustLock(t, f)
 		waiter := locktest.Begin(t, other.LockContext)
@@ -203,5 +203,32 @@ func TestWantedAfterAFailedCheck(t *testing.T) {
 		redistest.Eventually(t, logged, "the failure is logged")
 		locktest.Unlock(t, m)
 		waiter.Succeeds()
+	})
+}
+
+// The request that SetLimit replaces does not close Wanted, although it is
+// still queued when the first new permits arrive.
+func TestWantedAfterTheLimitWasRaised(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, link := distantSemaphore(t, s, 2)
+		acquirePermits(t, newSemaphore(s, 2), 1)
+		err := useDo(sem.Do)(t.Context(), func(l heldLease) {
+			waiter := locktest.Begin(t, sem.Acquire)
+			time.Sleep(time.Second / 2)
+			link.InjectFaults(func(n int) redistest.Fault { // a later request overtakes the first
+				time.Sleep(map[int]time.Duration{1: roundTrip}[n])
+				return redistest.NoFault
+			})
+			sem.SetLimit(100)
+			s.WaitIdle()
+			wanted := l.Wanted()
+			waiter.SucceedsAfter(roundTrip, roundTrip)
+			select {
+			case <-wanted:
+				t.Error("Wanted is closed although 97 permits are free")
+			default:
+			}
+		})
+		mustMatch(t, err, nil)
 	})
 }

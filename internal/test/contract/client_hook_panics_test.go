@@ -2,12 +2,16 @@ package contract_test
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"net"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -218,4 +222,76 @@ func TestHookBreaksADial(t *testing.T) {
 		time.AfterFunc(time.Second, holder.Unlock)
 		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), doing(m.Do)))
 	})
+}
+
+// A faulty is a Clock and slog.Handler that panics once, on its nth use from within
+// callFaulty. It ignores other goroutines, where a panic would crash the process.
+type faulty struct {
+	clockwork.Clock
+	slog.Handler
+	n atomic.Int64
+}
+
+var errFaulty = errors.New("the clock or the log is broken")
+
+func (f *faulty) use() {
+	stack := make([]byte, 1<<14)
+	ours := strings.Contains(string(stack[:runtime.Stack(stack, false)]), "callFaulty")
+	if ours && f.n.Add(-1) == 0 {
+		panic(errFaulty)
+	}
+}
+
+func (f *faulty) Now() time.Time { f.use(); return time.Now() }
+
+func (f *faulty) Since(t time.Time) time.Duration { f.use(); return time.Since(t) }
+
+func (f *faulty) Until(t time.Time) time.Duration { f.use(); return time.Until(t) }
+
+func (f *faulty) Enabled(context.Context, slog.Level) bool { f.use(); return true }
+
+func (f *faulty) AfterFunc(d time.Duration, fn func()) clockwork.Timer {
+	f.use()
+	return f.Clock.AfterFunc(d, fn)
+}
+
+// callFaulty locks f while free and while held, then unlocks it after losing the lease.
+func callFaulty(t *testing.T, s *redistest.Server, f locktest.Locker) {
+	f.Lock()
+	f.Unlock()
+	f.Lock()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if f.LockContext(ctx) == nil { // f is a read lock
+		f.Unlock()
+	}
+	s.Do("FLUSHALL")
+	f.Unlock() // logs the loss
+}
+
+// The library calls the user's Clock while holding its mutexes. Wherever the Clock or
+// logger panics, the caller gets the panic, and later calls still honor their contexts.
+func TestPanicLeavesNoMutexLocked(t *testing.T) {
+	for name, newLocker := range redistest.Sample(locktest.Lockers, "Mutex") {
+		t.Run(name, func(t *testing.T) {
+			for n, panicked := int64(1), true; panicked; n++ {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					user := &faulty{Clock: clockwork.NewRealClock(), Handler: slog.DiscardHandler}
+					user.n.Store(n)
+					f := newLocker(s.Client(), 10*time.Second,
+						warlock.WithClock(user), warlock.WithLogger(slog.New(user)))
+					v := locktest.PanicValue(func() { callFaulty(t, s, f) })
+					if panicked = user.n.Load() <= 0; panicked != (v == errFaulty) {
+						t.Errorf("use %d: the call panicked with %v", n, v)
+					}
+					_ = f.UnlockContext(t.Context()) // it may still be held
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					if f.LockContext(ctx) == nil {
+						f.Unlock()
+					}
+				})
+			}
+		})
+	}
 }

@@ -170,3 +170,30 @@ func TestRequestThatAHookGivesUpOnIsReleased(t *testing.T) {
 		})
 	}
 }
+
+// List finds the locks if a hook prefixes SCAN but not scripts, or hides all errors.
+func TestListWithOddHooks(t *testing.T) {
+	for name, hook := range map[string]func(context.Context, redis.Cmder, redis.ProcessHook) error{
+		"SCAN": func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			if args := cmd.Args(); cmd.Name() == "scan" {
+				args[3] = fmt.Sprint(app, args[3])
+			}
+			return next(ctx, cmd)
+		},
+		"nil": func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			_ = next(ctx, cmd)
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client()
+				client.AddHook(redistest.Hook{Process: hook})
+				locktest.Lock(t, mutexOf(client))
+				if status, err := firstOf(warlock.List(t.Context(), client, "")); status.Key != locktest.Key {
+					t.Errorf("List: %+v, %v", status, err)
+				}
+			})
+		})
+	}
+}

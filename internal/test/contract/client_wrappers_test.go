@@ -137,13 +137,6 @@ func TestResentCommandsArePrefixedOnce(t *testing.T) {
 
 func isFence(key string) bool { return strings.HasSuffix(key, ":fence") }
 
-func lockAllOf(t *testing.T, k *warlock.Keyed, ids []string) (unlock func()) {
-	t.Helper()
-	unlock, err := k.LockAll(t.Context(), ids...)
-	mustMatch(t, err, nil)
-	return unlock
-}
-
 // failingBatch returns a hook that fails the next batch of scripts once fails is set.
 func failingBatch(fails *atomic.Bool, failure error) redistest.Hook {
 	return redistest.Hook{

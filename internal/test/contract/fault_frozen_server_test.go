@@ -149,21 +149,10 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 	}
 }
 
-func TestMaxWaitOnAFrozenServer(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const limit = 50 * time.Millisecond
-		m := locktest.NewMutex(s, time.Minute, warlock.WithMaxWait(limit))
-		locktest.LockOnce(t, m)
-		s.Pause()
-		err := returnsAfter(t.Context(), t, limit+cleanupTimeout, m.LockContext)
-		mustMatch(t, err, warlock.ErrUnavailable)
-	})
-}
-
 // A try without a deadline times out after the TTL, when any grant has expired.
 func TestTryLockOnAFrozenServer(t *testing.T) {
 	const ttl = 4 * time.Second
-	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), ttl)
 		locktest.MustLock(t, f)
 		f.Unlock()

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -17,11 +16,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
-
-// dialing returns a hook that replaces the client's dialer.
-func dialing(dial redistest.DialFunc) redistest.Hook {
-	return redistest.Hook{Dial: func(redis.DialHook) redis.DialHook { return dial }}
-}
 
 // go-redis dials five times before it reports a refused connection. A wait that times out sooner
 // still reports that cause. It finds that with a dial of its own, through the client's hooks.
@@ -132,27 +126,4 @@ func TestOutageIsNoFlood(t *testing.T) {
 			link.Down()
 		}
 	})
-}
-
-// countRenewals counts the renewals that client is asked to send, including merged ones.
-func countRenewals(client *redis.Client) *atomic.Int64 {
-	n := new(atomic.Int64)
-	count := func(cmds ...redis.Cmder) {
-		for _, cmd := range cmds {
-			if redistest.IsScript(cmd) {
-				n.Add(int64(max(1, redistest.MergedRequests(cmd))))
-			}
-		}
-	}
-	client.AddHook(redistest.Hook{
-		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			count(cmd)
-			return next(ctx, cmd)
-		},
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			count(cmds...)
-			return next(ctx, cmds)
-		},
-	})
-	return n
 }

@@ -20,8 +20,6 @@ const (
 	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
 	// for a canceled call, if the reply to its first request is late
 	maxCleanupTimeout = 500 * time.Millisecond
-	// when a hung request is sent again, if Redis takes no time: it is overdue, and then checked
-	resentAfter = 530 * time.Millisecond
 	// delay before a release is repeated for a request that may run late
 	repeatReleaseDelay = cleanup.LateRequestWindow
 	minPoll            = 4 * time.Millisecond // a waiter's first backoff is at most this
@@ -175,4 +173,23 @@ func waitSubscribed(t *testing.T, s *redistest.Server, n int) {
 	t.Helper()
 	redistest.Eventually(t, func() bool { return locktest.SubscribedWaiters(s) == n },
 		"%d waiters are subscribed", n)
+}
+
+type traceKey struct{}
+
+// withoutContext adapts a call that has neither a context nor an error, such as Lock.
+func withoutContext(call func()) contextCall {
+	return func(context.Context) error {
+		call()
+		return nil
+	}
+}
+
+// wantBusy fails the test unless err names a holder of locktest.Key, and does not blame Redis.
+func wantBusy(t *testing.T, err error) {
+	t.Helper()
+	busy, ok := errors.AsType[*warlock.BusyError](err)
+	if !ok || busy.Key != locktest.Key || errors.Is(err, warlock.ErrUnavailable) {
+		t.Errorf("got %v, want the error of a busy lock", err)
+	}
 }

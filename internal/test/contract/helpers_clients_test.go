@@ -149,3 +149,13 @@ func publishGrant(s *redistest.Server, id string, round, token int) {
 	s.Do("PUBLISH", "warlock:mailbox:"+subscriber,
 		fmt.Sprintf("%s %d %d %s", id, round, token, locktest.Key))
 }
+
+// dialing returns a hook that replaces the client's dialer.
+func dialing(dial redistest.DialFunc) redistest.Hook {
+	return redistest.Hook{Dial: func(redis.DialHook) redis.DialHook { return dial }}
+}
+
+func isRelease(cmd redis.Cmder) bool {
+	n := len(redistest.LockArgs(cmd))
+	return n == 1 || n == 2
+}

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -91,17 +91,6 @@ func lockersAndPermit() map[string]locktest.NewLocker {
 	lockers := maps.Clone(locktest.Lockers)
 	lockers["Semaphore"] = locktest.PermitLocker
 	return lockers
-}
-
-// forLockers runs test in a bubble for each of locktest.Lockers, sequentially.
-func forLockers(
-	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewLocker),
-) {
-	for kind, newLocker := range locktest.Lockers {
-		t.Run(strings.TrimPrefix(name+"/"+kind, "/"), func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newLocker) })
-		})
-	}
 }
 
 const acquireTTL = 3 * time.Second
@@ -198,4 +187,25 @@ func waitBehindForeignHolder(
 	s.Do("SET", locktest.Key, foreignID, "PX", locktest.LongTTL.Milliseconds())
 	waiter = locktest.Begin(t, m.LockContext)
 	return m, waiter, redistest.CountScripts(client)
+}
+
+// writerAndReader is like eachLocker, for behavior that depends only on the mode of a lock.
+func writerAndReader(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
+	t.Helper()
+	eachLockerIn(t, redistest.Sample(locktest.Lockers, "Mutex", "Keyed reads"), test)
+}
+
+// wantDeadline fails the test unless l was granted or extended just now, for ttl.
+func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
+	t.Helper()
+	if got, want := time.Until(l.Deadline()), ttl-lease.Margin(ttl); got != want {
+		t.Errorf("the deadline is in %v, want %v", got, want)
+	}
+}
+
+func lockAllOf(t *testing.T, k *warlock.Keyed, ids []string) (unlock func()) {
+	t.Helper()
+	unlock, err := k.LockAll(t.Context(), ids...)
+	mustMatch(t, err, nil)
+	return unlock
 }

@@ -2,9 +2,7 @@ package contract_test
 
 import (
 	"context"
-	"maps"
 	"runtime"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,13 +15,6 @@ import (
 )
 
 const maxWait = 200 * time.Millisecond
-
-// eachWaitingDo is like eachDo, without the tries.
-func eachWaitingDo(t *testing.T, test func(*testing.T, *redistest.Server, newDo)) {
-	forms := formsOfDo()
-	maps.DeleteFunc(forms, func(name string, _ newDo) bool { return strings.HasPrefix(name, "Try") })
-	eachDoIn(t, redistest.Sample(forms, "Mutex", "Keyed reads", "DoAll", "Semaphore"), test)
-}
 
 // A wait ends at WithMaxWait or the context's deadline, whichever comes first. The error names the
 // holder, and the call leaves the queue. The work under the lock has no limit.

@@ -14,12 +14,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// writerAndReader is like eachLocker, for behavior that depends only on the mode of a lock.
-func writerAndReader(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
-	t.Helper()
-	eachLockerIn(t, redistest.Sample(locktest.Lockers, "Mutex", "Keyed reads"), test)
-}
-
 // maxCooldown is the longest time for which recalls suspend retention.
 const maxCooldown = 10 * time.Second
 

@@ -99,11 +99,3 @@ func TestLockIgnoresTheLimit(t *testing.T) {
 		})
 	}
 }
-
-// withoutContext adapts a call that has neither a context nor an error, such as Lock.
-func withoutContext(call func()) contextCall {
-	return func(context.Context) error {
-		call()
-		return nil
-	}
-}

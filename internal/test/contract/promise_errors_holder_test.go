@@ -15,7 +15,7 @@ import (
 
 // The error for a busy lock names the holder.
 func TestBusyError(t *testing.T) {
-	sampleLockers(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
 		lease := locktest.Lock(t, holder)
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetry(2, time.Millisecond))

@@ -8,12 +8,10 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"reflect"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,7 +19,6 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -201,22 +198,3 @@ func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 }
 
 var fenceName = regexp.MustCompile(`:fence(:\d+)?$`)
-
-// LocalWaiters returns the number of goroutines in the local queue of m, a *Mutex or *RWMutex,
-// except for one on whose behalf it asks Redis. The library does not expose that.
-func LocalWaiters(m any) int {
-	l := *Field[*lock.Lock](m, "lock")
-	mu, state := Field[sync.Mutex](l, "mu"), reflect.ValueOf(l).Elem().FieldByName("state")
-	mu.Lock()
-	defer mu.Unlock()
-	n := int(state.FieldByName("waiters").FieldByName("len").Int())
-	if !state.FieldByName("pending").IsNil() {
-		return max(0, n-1)
-	}
-	return n
-}
-
-// Field returns a pointer to the named field of *ptr, which must have type T.
-func Field[T any](ptr any, name string) *T {
-	return (*T)(reflect.ValueOf(ptr).Elem().FieldByName(name).Addr().UnsafePointer())
-}

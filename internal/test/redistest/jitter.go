@@ -19,8 +19,3 @@ func seedJitter(t *testing.T) {
 		t.Cleanup(func() { jitter.Seed(nil) })
 	}
 }
-
-// FixJitter seeds the jitter of t's bubbles even in a search for failures. It is for a test whose
-// exact bound holds only if a request with jitter meets no other. Call it before Bubble, and not in
-// a parallel test.
-func FixJitter(t *testing.T) { t.Setenv(freshJitterVariable, "") }

@@ -21,11 +21,6 @@ type Overrides struct {
 	Subscribe func(channels []string) []string // if not nil, returns the channels to use instead
 }
 
-// Subscribing returns a Wrapper of client that subscribes to the channels that before returns.
-func Subscribing(client redis.UniversalClient, before func(channels []string) []string) *Wrapper {
-	return &Wrapper{UniversalClient: client, Overrides: &Overrides{Subscribe: before}}
-}
-
 // String is that of the client, as it would be if w embedded a *redis.Client.
 func (w Wrapper) String() string { return fmt.Sprint(w.UniversalClient) }
 
