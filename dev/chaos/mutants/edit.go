@@ -73,9 +73,3 @@ func (e edit) find(sources map[string][]byte) (string, error) {
 	return "", fmt.Errorf("%q occurs %d times, want once: %s",
 		e.old, total, strings.Join(files, ", "))
 }
-
-// pkg returns the directory of the package that e changes.
-func (e edit) pkg() string {
-	dir, _, _ := strings.Cut(e.dir, "/lua")
-	return dir
-}

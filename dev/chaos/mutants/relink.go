@@ -13,8 +13,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/warlock-go/warlock/dev/chaos/sim/seededrt"
 )
 
 // The go command compiles every importer of an edited package again, which is most of the cost of
@@ -68,34 +66,25 @@ func (p *listed) trimmedDir() string {
 }
 
 // linked returns the unedited packages of the test binary of dir. The main package is the last.
-func (r *repo) linked(ctx context.Context, dir string) ([]*listed, error) {
-	return r.packages.get(dir, func() ([]*listed, error) {
-		args := append([]string{"-test"}, buildFlags...)
-		if dir == simDir { // or its tests would build a worker without the mutant
-			overlay, err := seededrt.WriteOverlay(ctx, r.temp, nil)
-			if err != nil {
-				return nil, err
-			}
-			args = append(args, "-overlay", overlay)
-		}
-		all, err := listPackages(ctx, filepath.Join(r.root, dir), args...)
-		if err != nil {
-			return nil, err
-		}
-		main := all[len(all)-1]
-		return slices.DeleteFunc(all, func(p *listed) bool {
-			return p.ImportPath == "unsafe" || p != main && !slices.Contains(main.Deps, p.ImportPath)
-		}), nil
-	})
+func linked(ctx context.Context, dir string) ([]*listed, error) {
+	all, err := listPackages(ctx, dir, append([]string{"-test"}, buildFlags...)...)
+	if err != nil {
+		return nil, err
+	}
+	main := all[len(all)-1]
+	return slices.DeleteFunc(all, func(p *listed) bool {
+		return p.ImportPath == "unsafe" || p != main && !slices.Contains(main.Deps, p.ImportPath)
+	}), nil
 }
 
-// relink builds the test binary of dir, and compiles only the packages that v edits.
-// It fails if their export data has changed.
-func (v *variant) relink(ctx context.Context, dir, binary string) error {
-	packages, err := v.repo.linked(ctx, dir)
+// relink builds the test binary, and compiles only the packages that v edits. It fails if their
+// export data has changed.
+func (v *variant) relink(ctx context.Context) error {
+	packages, err := linked(ctx, v.dir)
 	if err != nil {
 		return err
 	}
+	binary := v.binary()
 	importcfg := binary + ".importcfg"
 	var archives []byte
 	for i, p := range packages { // each comes after its imports

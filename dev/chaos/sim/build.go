@@ -33,7 +33,7 @@ func buildSeeded(ctx context.Context, program string) error {
 	if hasRaceDetector() {
 		return errors.New("the race detector schedules goroutines at random")
 	}
-	overlay, err := seededrt.WriteOverlay(ctx, filepath.Dir(program), nil)
+	overlay, err := seededrt.WriteOverlay(ctx, filepath.Dir(program))
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func TestSeedsRepeat(t *testing.T) {
 // The patches fit this version of Go, and the seed decides each kind of order.
 func TestSeedsRepeatOrders(t *testing.T) {
 	needSoak(t)
-	overlay, err := seededrt.WriteOverlay(t.Context(), t.TempDir(), nil)
+	overlay, err := seededrt.WriteOverlay(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,8 +3,7 @@ package fixed
 
 import "slices"
 
-// Seeds returns the seeds that CI runs. Add a seed if the soak test finds a bug
-// with it, or if it kills a mutant that no other test kills.
+// Seeds returns the seeds that CI runs. Add a seed if the soak finds a bug with it.
 func Seeds() []uint64 {
 	var seeds []uint64
 	for seed := range uint64(150) {

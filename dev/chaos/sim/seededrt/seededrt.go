@@ -11,7 +11,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -79,9 +78,8 @@ func Seed(seed uint64) {
 }
 
 // WriteOverlay writes the patched files to dir, and returns a file for the go command's -overlay
-// flag, which also has the replacements in others. It fails if a patch does not fit the installed
-// version of Go.
-func WriteOverlay(ctx context.Context, dir string, others map[string]string) (string, error) {
+// flag. It fails if a patch does not fit the installed version of Go.
+func WriteOverlay(ctx context.Context, dir string) (string, error) {
 	goroot, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 	if err != nil {
 		return "", fmt.Errorf("go env GOROOT: %w", err)
@@ -93,7 +91,6 @@ func WriteOverlay(ctx context.Context, dir string, others map[string]string) (st
 	}
 	files["runtime/seeded.go"] = generator
 	replace := make(map[string]string)
-	maps.Copy(replace, others)
 	for name, text := range files {
 		file := filepath.Join(dir, strings.ReplaceAll(name, "/", "_"))
 		replace[filepath.Join(src, name)] = file
