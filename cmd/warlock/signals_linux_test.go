@@ -59,6 +59,19 @@ func TestSignalToProcessOne(t *testing.T) {
 	p.WantExit(143)
 }
 
+// If process 1 exited at the signal, the kernel would kill the command and leave its lock behind.
+func TestProcessOneForwardsSignals(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	cmd := runScript(s, "trap 'exit 3' TERM; echo ready; while :; do sleep 0.1; done")
+	cmd.SysProcAttr = pidNamespace(t)
+	p := child.Start(t, cmd)
+	p.Await("ready")
+	p.Signal(syscall.SIGTERM)
+	p.WantExit(3)
+	wantLock(t, s, "k", 0, 0)
+}
+
 func TestSignalsReachGrandchildren(t *testing.T) {
 	for _, signal := range []syscall.Signal{
 		unix.SIGTERM, unix.SIGINT, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2,

@@ -39,6 +39,7 @@ func TestUsageErrors(t *testing.T) {
 			"run --ttl 5x k -- true":              "such as 30s",
 			"run --ttl 0 k -- true":               "--ttl 0s: must be from 10ms to 365d",
 			"run --min-hold 9000h k -- true":      "--min-hold 9000h0m0s: must be from 1ms to 365d",
+			"run --min-hold 500us k -- true":      "--min-hold 500µs: must be from 1ms to 365d",
 			"run --kill-after -1 k -- true":       "--kill-after -1s",
 			"run --try --wait 1s k -- true":       "--try cannot be combined with --wait",
 			longOwner:                             "--owner",
@@ -48,6 +49,9 @@ func TestUsageErrors(t *testing.T) {
 		} {
 			begin(t, s, line).wait(exitUsage).reports("…" + says + "…")
 		}
+		// The message must not blame the URL, which has a password.
+		begin(t, s, "--json --redis redis://:pw@db ls").wait(exitUsage).reports(
+			"unknown flag: --json: a command's flags go after its name (see warlock --help)")
 		begin(t, s, "show", "").wait(exitUsage).reports("…key…")
 		begin(t, s, "run", "", "--", "true").wait(exitUsage).reports("…key…")
 		begin(t, s, "wait k --user jane").wait(0).reports("the user name is ignored without…")

@@ -2,7 +2,9 @@ package connect
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -120,6 +122,22 @@ func TestName(t *testing.T) {
 		s := Source{URL: url, Getenv: environment{}.get}
 		if got := s.Name(); got != want {
 			t.Errorf("%q is named %q, want %q", url, got, want)
+		}
+	}
+}
+
+// One of several hosts must not get by with the certificate of the first.
+func TestServerNames(t *testing.T) {
+	for _, url := range []string{"rediss://a,b", "rediss://a,b?master=main"} {
+		var config *tls.Config
+		switch c := open(t, Source{URL: url}, nil).(type) {
+		case *redis.Client:
+			config = c.Options().TLSConfig
+		case *redis.ClusterClient:
+			config = c.Options().TLSConfig
+		}
+		if names := (tlsDialer{config: config}).names("b:6379"); slices.Contains(names, "a") {
+			t.Errorf("%s: b may have a certificate for any of %q", url, names)
 		}
 	}
 }

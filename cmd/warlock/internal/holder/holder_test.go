@@ -52,3 +52,11 @@ func TestStateOf(t *testing.T) {
 		}
 	}
 }
+
+// Breaking a finished job's lock is offered as harmless, so no holder may be unaccounted for.
+func TestUnlistedHolderMayBeRunning(t *testing.T) {
+	s := warlock.Status{Holders: []warlock.Holder{{ID: aUUID + ":01"}}, MoreHolders: 1}
+	if got := StateOfAll(s); got != Running {
+		t.Errorf("the state is %d, want %d", got, Running)
+	}
+}

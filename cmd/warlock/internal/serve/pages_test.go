@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/cdproto/input"
 	"github.com/redis/go-redis/v9"
@@ -28,6 +29,7 @@ func TestPages(t *testing.T) {
 		"errors":               testErrorsAreShown,
 		"search":               testSearch,
 		"break":                testBreak,
+		"warnings of a break":  testBreakWarnings,
 		"a foreign value":      testForeignValue,
 		"untrusted text":       testUntrustedText,
 		"login behind a proxy": testLoginBehindAProxy,
@@ -94,12 +96,12 @@ func testLiveUpdates(p *tab, on *redistest.Server) {
 
 func testBreak(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{AllowBreak: true})
-	const key = "deploy:api " // must not be mistaken for the key without the space
+	key := strings.Repeat("k", maxTextLen) + " " // must not be mistaken for a similar key
 	m := hold(p.T, on, key, "web-1/1")
 	queue(p.T, on, key, "web-2/2", 1)
 	p.open(s.base + "/lock?key=" + ref(key))
 	p.click("#break")
-	p.shows("#ask-key, #ask-holders li", `"deploy:api "|web-1/1`)
+	p.shows("#ask-key, #ask-holders li", `"`+key+`"|web-1/1`)
 	p.until("document.activeElement.innerText", "Cancel")
 	p.click("#ask-cancel")
 	p.until("document.getElementById('ask').open", "false")
@@ -116,6 +118,23 @@ func testBreak(p *tab, on *redistest.Server) {
 	p.click("#ask-break")
 	p.shows("#result", "Released the lock held by web-2/2.")
 	p.shows("#free", "This lock is not held.")
+}
+
+func testBreakWarnings(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{AllowBreak: true})
+	m := warlock.NewMutex(on.Client(), "cron", ttl, warlock.WithMinHold(time.Hour))
+	m.Lock()
+	m.Unlock()
+	on.Do("SET", "data", "confidential")
+	for key, warning := range map[string]string{
+		"cron": "This ends the minimum hold early, so the finished job can run again.",
+		"data": "The key has no expiry, so its value is probably data and not a lock. " +
+			"This deletes the key and its value, and cannot be undone.",
+	} {
+		p.open(s.base + "/lock?key=" + key)
+		p.click("#break")
+		p.shows("#ask [data-state]", warning)
+	}
 }
 
 // testUntrustedText puts markup and arbitrary bytes in a key and an owner.

@@ -65,6 +65,8 @@ func TestPagesShareTheirRequests(t *testing.T) {
 
 func TestStreamsAreBounded(t *testing.T) {
 	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
+		s.watch("").close() // no longer counts
+		redistest.Within(t, 0, func() bool { return s.sources() == 0 }, "the stream has ended")
 		for range maxStreams {
 			s.watch("")
 		}

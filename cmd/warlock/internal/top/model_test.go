@@ -101,6 +101,17 @@ func TestScreens(t *testing.T) {
 	}
 }
 
+// Keys, owners, IDs and pasted text cannot control the terminal.
+func TestUntrustedText(t *testing.T) {
+	const evil = "\x1b[2J\u202e"
+	l := lock(evil, evil, warlock.ModeWrite, warlock.Waiter{ID: evil + "-1"})
+	l.Holders[0].ID = evil
+	s := board.Snapshot{At: noon, Found: noon, Locks: []board.Lock{l}}
+	for _, msgs := range [][]any{{s}, {s, "enter"}, {s, "/", tea.PasteMsg{Content: evil}}} {
+		screen(t, 120, 16, msgs...) // fails if it has either part of evil
+	}
+}
+
 // An empty list is no evidence that there are no locks while Redis returns an error.
 func TestErrorIsNotShownAsNoLocks(t *testing.T) {
 	for _, found := range []time.Time{{}, noon.Add(-time.Minute), noon} {
