@@ -361,3 +361,41 @@ func TestReleaseOfTheFirstReader(t *testing.T) {
 		time.Sleep(hangs)
 	})
 }
+
+// Two readers have waited in one place, with a writer behind them. While the second one's own
+// request is in flight, a new reader comes. That does not cost the second reader its position.
+func TestReaderKeepsItsPositionBesideANewOne(t *testing.T) {
+	shared := warlock.WithShared()
+	for name, newReader := range map[string]func(*testing.T, *redistest.Server, *redis.Client){
+		"the new one gives up": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
+			beginAcquire(t, client, "", shared).Cancel()
+		},
+		"both requests fail": func(t *testing.T, s *redistest.Server, client *redis.Client) {
+			s.Link.SetError("LOADING Redis is loading the dataset in memory")
+			beginAcquire(t, client, "", shared)
+			time.Sleep(5 * farTrip)
+			s.Link.SetError("")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				holder, client := mutexOf(s.Client()), s.Client()
+				client.AddHook(redistest.NoPoolChecks)
+				holder.Lock()
+				first, second := beginAcquire(t, client, "", shared), beginAcquire(t, client, "", shared)
+				time.Sleep(time.Microsecond) // positions are times
+				beginAcquire(t, s.Client(), "")
+				var delayed atomic.Bool
+				client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
+					if !delayed.Swap(true) {
+						time.Sleep(farTrip)
+					}
+				}))
+				holder.Unlock()
+				first.Succeeds()
+				newReader(t, s, client)
+				second.SucceedsAfter(0, acquireTTL/3)
+			})
+		})
+	}
+}

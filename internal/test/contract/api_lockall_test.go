@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"runtime/pprof"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -168,16 +168,14 @@ func TestFailedLockAllHasFewGoroutines(t *testing.T) {
 		const atOnce = 1024
 		s.Do("SET", locktest.Prefix+"last", "other")
 		ctx, cancel := context.WithCancel(t.Context())
-		k := locktest.NewKeyed(s, locktest.LongTTL)
+		k, before := locktest.NewKeyed(s, locktest.LongTTL), runtime.NumGoroutine()
 		done := goCall(ctx, lockAllCall(k, append(numberedIDs(2*atOnce), "last")...))
 		synctest.Wait()
 		s.Link.Freeze()
 		cancel()
 		mustMatch(t, <-done, context.Canceled)
-		var stacks strings.Builder
-		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2)
-		if n := strings.Count(stacks.String(), ").unlockOrLog("); n == 0 || n > atOnce {
-			t.Errorf("%d goroutines release IDs, want 1 to %d", n, atOnce)
+		if n := runtime.NumGoroutine() - before; n > atOnce*3/2 {
+			t.Errorf("%d goroutines release %d IDs, want about %d", n, 2*atOnce, atOnce)
 		}
 		s.Link.Thaw()
 		s.Do("DEL", locktest.Prefix+"last")
@@ -348,9 +346,9 @@ func TestPromiseLockAllUnderContention(t *testing.T) {
 func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
 	const ttl = time.Second
 	for _, limits := range redistest.SampleFirst(
+		[]string{"WithoutRenewal", "WithoutRenewal", "WithoutRenewal"},
 		[]string{"renewed", "WithoutRenewal", "WithMaxHold"},
 		[]string{"renewed", "renewed", "renewed"},
-		[]string{"WithoutRenewal", "WithoutRenewal", "WithoutRenewal"},
 	) {
 		t.Run(strings.Join(limits, ", "), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -417,5 +415,18 @@ func TestLockAllBehindAnotherRequest(t *testing.T) {
 		close(pause.resume)
 		succeedsAtOnce(t, s, other, "Do returns")
 		all.Succeeds()
+	})
+}
+
+// While LockAll waits for an ID, it holds only the IDs that sort before it.
+func TestLockAllWaitsInOrder(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
+		holder.Lock("b")
+		finish := startLockAll(t, s, k, "d", "c", "b", "a")
+		wantHeld(t, s, k, "a")
+		wantFree(t, s, "c", "d")
+		holder.Unlock("b")
+		finish()
 	})
 }

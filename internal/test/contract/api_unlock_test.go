@@ -155,3 +155,27 @@ func TestYieldWaitsForReleaseInFlight(t *testing.T) {
 		locktest.AssertOnlyFences(t, s)
 	})
 }
+
+// A process may be handed the lock by its own release before that release's reply arrives. Yield
+// waits for both releases.
+func TestYieldDuringTwoReleases(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		rw := rwOf(client)
+		mustMatch(t, rw.RDo(t.Context(), noWork), nil) // loads the scripts
+		rw.RLock()
+		writer := locktest.Begin(t, rw.LockContext)
+		first, second := newScriptPause(client), newScriptPause(client)
+		first.armed.Store(true)
+		go rw.RUnlock()
+		writer.Succeeds()
+		second.armed.Store(true)
+		go rw.Unlock()
+		locktest.Wait(t, second.reached, "the writer's release has run")
+		yield := locktest.Begin(t, rw.Yield)
+		close(first.resume)
+		yield.Blocked()
+		close(second.resume)
+		yield.Succeeds()
+	})
+}

@@ -189,3 +189,30 @@ func TestMinHoldInALoopLogsNothing(t *testing.T) {
 		}
 	})
 }
+
+// A reader that is canceled just as it is admitted does not end another reader's minimum hold.
+func TestMinHoldWithCanceledReader(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		pause, other := new(pauseAtWait), locktest.NewMutex(s, locktest.LongTTL)
+		rw := locktest.NewRW(s, locktest.LongTTL,
+			warlock.WithMinHold(time.Minute), warlock.WithObserver(pause))
+		rw.RLock()
+		for { // a select picks the admission or the cancellation at random
+			writer := locktest.Begin(t, other.LockContext)
+			ctx, cancel := context.WithCancel(t.Context())
+			pause.Store(new(func() {
+				writer.Cancel()
+				time.Sleep(time.Second) // the reader is admitted, but has not noticed
+				cancel()
+			}))
+			if rw.RLockContext(ctx) != nil {
+				break
+			}
+			locktest.RUnlock(t, rw)
+		}
+		locktest.RUnlock(t, rw)
+		if other.TryLock() {
+			t.Error("the lock is free right after the unlock")
+		}
+	})
+}

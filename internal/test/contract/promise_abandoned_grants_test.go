@@ -355,3 +355,32 @@ func TestCallsThatDoNotWaitForALateReply(t *testing.T) {
 		mustMatch(t, locktest.WaitWithin(t, soon+cleanupTimeout, done, "it returns"), context.Canceled)
 	})
 }
+
+// All but one of the requests of a burst of readers are withdrawn when Redis refuses them. If
+// the readers give up just then, they wait for those withdrawals too.
+func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
+		s.Do("SET", locktest.Key, "another program")
+		var requests, releases atomic.Int32
+		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+			if isRelease(cmd) && releases.Add(1) == 1 || !isRelease(cmd) && requests.Add(1) <= 2 {
+				time.Sleep(farTrip)
+			}
+		}))
+		read := func() *acquirer {
+			return beginAcquire(t, client, "", warlock.WithShared(), warlock.WithMaxWait(farTrip+1))
+		}
+		first, second := read(), read()
+		time.Sleep(farTrip + 1)
+		if first.Returned() && second.Returned() {
+			wantPlaces(t, s, 0)
+		}
+		time.Sleep(farTrip)
+		wantPlaces(t, s, 0)
+		if !first.Returned() || !second.Returned() {
+			t.Error("a reader has not returned")
+		}
+	})
+}

@@ -182,3 +182,17 @@ func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 		}
 	})
 }
+
+// Once the only waiter holds the lock, the client's subscription ends.
+func TestHolderUnsubscribes(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder := mutexOf(s.Client())
+		holder.Lock()
+		waiter := locktest.Begin(t, mutexOf(s.Client()).LockContext)
+		waitSubscribed(t, s, 1)
+		holder.Unlock()
+		waiter.Succeeds()
+		ended := func() bool { return locktest.Subscribers(t, s) == 0 }
+		redistest.Within(t, 2*time.Second, ended, "the subscription ends")
+	})
+}

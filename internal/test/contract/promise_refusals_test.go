@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -338,4 +339,48 @@ func TestPromiseMaxWaitReportsNoOlderRefusal(t *testing.T) {
 			mustMatch(t, <-first, nil)
 		})
 	}
+}
+
+// Attempts that waited behind a canceled request do not report "busy", as no permit is held.
+func TestTryAcquireBehindCanceledRequest(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, link := distantSemaphore(t, s, 1)
+		link.InjectFaults(func(n int) redistest.Fault {
+			time.Sleep(roundTrip)
+			if n > 1 {
+				link.SetError("LOADING Redis is loading the dataset in memory")
+			}
+			return redistest.NoFault
+		})
+		goCall(deadlineIn(t, roundTrip/2), sem.Acquire)
+		s.WaitIdle()
+		var group sync.WaitGroup
+		for range 3 {
+			group.Go(func() {
+				if ok, err := sem.TryAcquireContext(t.Context()); ok || err == nil {
+					t.Errorf("TryAcquireContext: %v, %v, want an error", ok, err)
+				}
+			})
+		}
+		group.Wait()
+	})
+}
+
+// A try does not inherit the place of a wait that has ended. A stream of tries could otherwise
+// keep that place, and block other processes' readers.
+func TestTryDoesNotKeepThePlaceOfAWaiter(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		takeConnections(t, client, 2)()
+		s.Do("SET", locktest.Key, "other")
+		s.Link.SetDelay(tryTrip / 2)
+		wait := goCall(deadlineIn(t, tryTrip/4), m.LockContext)
+		time.Sleep(tryTrip * 3 / 4)
+		locktest.WaitQueued(t, s, 1)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.WaitQueued(t, s, 0)
+		mustMatch(t, <-wait, context.DeadlineExceeded)
+	})
 }
