@@ -144,3 +144,22 @@ func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
 		s.expect(splitTimeout, "ballot release", "other")
 	})
 }
+
+// A holder is notified of a lost subscription only if no majority can notify it anymore.
+func TestHolderIgnoresOneLostSubscription(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		x, _ := s.newWaiter()
+		for _, p := range x.peers {
+			p.OnSignal("a", notify.Signal{Round: 2, Token: 9, Floor: 5})
+		}
+		defer x.Unregister()
+		for i, want := range []bool{true, false} {
+			p := x.peers[i]
+			p.waiter.Resume(p.server.epochLock)
+			synctest.Wait()
+			if _, got := x.peers[2].handleSignal(notify.Signal{Local: true}); got != want {
+				t.Errorf("with %d subscriptions, forwarded = %v, want %v", i+1, got, want)
+			}
+		}
+	})
+}

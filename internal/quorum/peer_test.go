@@ -1,14 +1,19 @@
 package quorum
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A release waits for its ID's ballot. IDs that start and end meanwhile send nothing.
@@ -266,5 +271,73 @@ func TestBallotsPerRequestAreBounded(t *testing.T) {
 		})
 		s.acquire("a", 0, false)
 		s.expect(0, "ballot( ballot){1,5}", "")
+	})
+}
+
+// A ballot may have to wait for the server's epoch, and for the client's prefix. If its ID has left
+// by then, it would only make the lock look busy. That is not the server's failure.
+func TestBallotIsNotSentAfterItsIDHasLeft(t *testing.T) {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		s := &fixture{t: t, servers: servers}
+		clients[2].AddHook(redistest.Hook{Process: s.process})
+		clients[2].AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				time.Sleep(20 * time.Millisecond)
+				return next(ctx, cmd)
+			},
+		})
+		q := newQuorum(clients, false)
+		var err error
+		if s.Lock, err = q.Lock(q.Senders(direct), "k", 0); err != nil {
+			t.Fatal(err)
+		}
+		s.acquire("before the prefix", 0, true)
+		s.release("before the prefix")
+		s.expect(time.Second, "", "")
+
+		q.servers[2].invalidateEpoch()
+		s.acquire("before the epoch", 0, true)
+		s.release("before the epoch")
+		s.expect(time.Second, "", "")
+		if h := &q.servers[2].health; h.lastErr != nil || !h.failingSince.IsZero() {
+			t.Errorf("the server has been failing since %v with %v", h.failingSince, h.lastErr)
+		}
+	})
+}
+
+// A ballot hangs, and takes the lock after its ID's last scheduled release.
+func TestBallotThatHangsIsReleased(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		s.inject("ballot", func() error {
+			time.Sleep(20 * time.Second)
+			return s.servers[2].Set("k", "a")
+		})
+		s.acquire("a", 0, true)
+		s.inject("", nil)
+		time.Sleep(2 * time.Second) // a copy of the ballot is answered
+		s.release("a")
+		s.expect(20*time.Second, "ballot.*", "")
+	})
+}
+
+// A call that gives up must not report a refusal that Acquire has already returned, or that an
+// earlier request has left.
+func TestAcquireClearsItsRefusal(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		var status protocol.RequestStatus
+		status.Refusal.Store(&protocol.AcquireReply{Holder: "earlier"})
+		for _, id := range []string{"holder", "rival"} {
+			r := protocol.Request{ID: id, TTL: time.Minute, Status: &status}
+			reply, err := s.Acquire(t.Context(), r)
+			if err != nil || reply.Granted != (id == "holder") {
+				t.Fatalf("%s: Acquire returned %+v, %v", id, reply, err)
+			}
+			if left := status.Refusal.Load(); left != nil {
+				t.Errorf("%s: the refusal by %q is left", id, left.Holder)
+			}
+			time.Sleep(time.Second)
+		}
+		s.End("rival")
+		s.release("holder")
 	})
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // A holder is the ID "a" on three servers. Its network has one letter per
-// server: '.' works, 'x' fails, 's' is slow and 'f' is frozen.
+// server: '.' works, 'x' fails, 'l' fails late, 's' is slow and 'f' is frozen.
 type holder struct {
 	*fixture
 	lease   protocol.Renewal
@@ -52,6 +52,9 @@ func (h *holder) hook(server int) redis.Hook {
 	fault := func() error {
 		switch h.network.Load().(string)[server] {
 		case 'x':
+			return errBroken
+		case 'l':
+			time.Sleep(100 * time.Millisecond)
 			return errBroken
 		case 's':
 			time.Sleep(100 * time.Millisecond)
@@ -199,6 +202,10 @@ func TestRepairsKeepALease(t *testing.T) {
 		"the server that lacks it fails the renewal": func(h *holder) {
 			h.del(2)
 			h.renew("..x", "renewed", "aaa")
+		},
+		"it fails after the others have renewed": func(h *holder) {
+			h.del(2)
+			h.renew("..l", "renewed", "aaa")
 		},
 		"one server stays down": func(h *holder) {
 			h.renew("..x", "renewed", "aaa")

@@ -338,17 +338,23 @@ func TestNewTTLOnAFrozenMajority(t *testing.T) {
 // A try still succeeds, although only one of its three round trips fits in a ballot's timeout.
 func TestTryAfterTheEpochsHaveChanged(t *testing.T) {
 	const shortTTL, trip = 600 * ms, 70 * ms
-	inBubble(t, func(t *testing.T, s servers) {
-		p, _ := s.contender(t)
-		m := warlock.NewQuorumMutex(p.clients, key, shortTTL)
-		warmUp(t, m)
-		p.setRTT(trip)
-		for _, server := range s {
-			record := strings.Split(server.Get(protocol.EpochKey), " ")
-			record[1] = fmt.Sprint(time.Now().Add(-time.Second).UnixMilli())
-			server.Do("SET", protocol.EpochKey, strings.Join(record, " "), "KEEPTTL")
-		}
-		takesAtMost(t, 3*trip, "TryLock", granted(m.TryLockContext))
-		m.Unlock()
-	})
+	for _, split := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, s servers) {
+			p, _ := s.contender(t)
+			m := warlock.NewQuorumMutex(p.clients, key, shortTTL)
+			warmUp(t, m)
+			p.setRTT(trip)
+			if split { // server 0 has missed a release, so the distant server 2 decides
+				p.setRTT(20*ms, 20*ms, trip)
+				s[0].Do("SET", key, "other", "PX", ttl.Milliseconds())
+			}
+			for _, server := range s {
+				record := strings.Split(server.Get(protocol.EpochKey), " ")
+				record[1] = fmt.Sprint(time.Now().Add(-time.Second).UnixMilli())
+				server.Do("SET", protocol.EpochKey, strings.Join(record, " "), "KEEPTTL")
+			}
+			takesAtMost(t, 3*trip, "TryLock", granted(m.TryLockContext))
+			m.Unlock()
+		})
+	}
 }

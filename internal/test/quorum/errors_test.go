@@ -221,3 +221,30 @@ func TestGiveUpDuringABallot(t *testing.T) {
 		})
 	}
 }
+
+// An attempt that comes during another's ballots learns from the next one that the lock is busy.
+// That takes at most a ballot, the return of its votes, a pause of two round trips, and a ballot.
+func TestPromiseAnotherTrysBallotsAreNoOutage(t *testing.T) {
+	const roundTrip = 20 * ms
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.distantProcess()
+		p.links[0].SetDelay(9 * ms) // its vote comes first, so the ballot counts as split
+		m := p.mutex(warlock.WithRetry(2, ttl), warlock.WithMaxWait(5*roundTrip+ms))
+		warmUp(t, p.mutex())
+		for _, server := range s[1:] {
+			server.Do("SET", key, "other", "PX", time.Hour.Milliseconds())
+		}
+		for d := ms; d < 10*roundTrip; d += roundTrip / 4 {
+			first := locktest.Go(func() error {
+				_, err := m.TryLockContext(t.Context())
+				return err
+			})
+			time.Sleep(d)
+			wantBusy(t, m.LockContext(t.Context()), warlock.ErrNotAcquired)
+			if err := <-first; err != nil {
+				t.Errorf("TryLockContext: %v", err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
