@@ -153,9 +153,6 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		clock.Advance(valid)
-		if l.CanAddHolder(clock.Now()) {
-			t.Error("a holder can join a lease at its deadline")
-		}
 		if err := call(l); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("%s at the deadline: %v, want ErrLost", name, err)
 		}
@@ -218,6 +215,21 @@ func TestExtend(t *testing.T) {
 			t.Errorf("Extend of a lease that was taken: %v", err)
 		}
 	})
+}
+
+func TestNoHolderJoinsALeaseThatHasEnded(t *testing.T) {
+	for _, renewFor := range []time.Duration{forever, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			l, _ := start(t, renewFor, succeeds)
+			if end := l.Deadline(); !l.CanAddHolder(end.Add(-1)) || l.CanAddHolder(end) {
+				t.Errorf("RenewFor %v: joining does not end at the deadline", renewFor)
+			}
+			l.MarkTaken()
+			if l.CanAddHolder(time.Now()) {
+				t.Errorf("RenewFor %v: a holder can join a lost lease", renewFor)
+			}
+		})
+	}
 }
 
 // A new holder gets a full RenewFor period, even if renewals have ended.
