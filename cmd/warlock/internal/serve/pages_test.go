@@ -16,6 +16,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -123,8 +124,7 @@ func testBreak(p *tab, on *redistest.Server) {
 func testBreakWarnings(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{AllowBreak: true})
 	m := warlock.NewMutex(on.Client(), "cron", ttl, warlock.WithMinHold(time.Hour))
-	m.Lock()
-	m.Unlock()
+	locktest.LockOnce(p.T, m)
 	on.Do("SET", "data", "confidential")
 	for key, warning := range map[string]string{
 		"cron": "This ends the minimum hold early, so the finished job can run again.",
