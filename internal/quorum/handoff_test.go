@@ -145,7 +145,7 @@ func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
 	})
 }
 
-// A holder is notified of a lost subscription only if no majority can notify it anymore.
+// A holder hears of a lost subscription only if it has none left on a majority of the servers.
 func TestHolderIgnoresOneLostSubscription(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
 		x, _ := s.newWaiter()

@@ -70,8 +70,10 @@ func libraryDir(ctx context.Context) (string, error) {
 
 // check returns nil if the killer of m fails with its edits, and passes without them.
 func check(ctx context.Context, root string, m mutant) error {
-	if err := expect(ctx, root, m, failed); err != nil {
-		return fmt.Errorf("with the mutant, %w", err)
+	for range 2 { // one failure may be chance
+		if err := expect(ctx, root, m, failed); err != nil {
+			return fmt.Errorf("with the mutant, %w", err)
+		}
 	}
 	// This compiles the same packages. So if relink itself breaks the test, that is not a kill.
 	m.edits = slices.Clone(m.edits)

@@ -174,7 +174,7 @@ func TestFailedLockAllHasFewGoroutines(t *testing.T) {
 		s.Link.Freeze()
 		cancel()
 		mustMatch(t, <-done, context.Canceled)
-		if n := runtime.NumGoroutine() - before; n > atOnce*3/2 {
+		if n := runtime.NumGoroutine() - before; n < atOnce/2 || n > atOnce*3/2 {
 			t.Errorf("%d goroutines release %d IDs, want about %d", n, 2*atOnce, atOnce)
 		}
 		s.Link.Thaw()

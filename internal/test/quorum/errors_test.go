@@ -222,7 +222,7 @@ func TestGiveUpDuringABallot(t *testing.T) {
 	}
 }
 
-// An attempt that comes during another's ballots learns from the next one that the lock is busy.
+// An attempt that begins during another's ballot needs a later ballot to find the lock busy.
 // That takes at most a ballot, the return of its votes, a pause of two round trips, and a ballot.
 func TestPromiseAnotherTrysBallotsAreNoOutage(t *testing.T) {
 	const roundTrip = 20 * ms

@@ -126,9 +126,13 @@ func TestName(t *testing.T) {
 	}
 }
 
-// One of several hosts must not get by with the certificate of the first.
+// The node of a single host may have that host's certificate. One of several hosts must not get by
+// with the certificate of the first.
 func TestServerNames(t *testing.T) {
-	for _, url := range []string{"rediss://a,b", "rediss://a,b?master=main"} {
+	for url, want := range map[string]bool{
+		"rediss://a": true, "rediss://a?cluster=true": true,
+		"rediss://a,b": false, "rediss://a,b?master=main": false,
+	} {
 		var config *tls.Config
 		switch c := open(t, Source{URL: url}, nil).(type) {
 		case *redis.Client:
@@ -136,7 +140,7 @@ func TestServerNames(t *testing.T) {
 		case *redis.ClusterClient:
 			config = c.Options().TLSConfig
 		}
-		if names := (tlsDialer{config: config}).names("b:6379"); slices.Contains(names, "a") {
+		if names := (tlsDialer{config: config}).names("b:6379"); slices.Contains(names, "a") != want {
 			t.Errorf("%s: b may have a certificate for any of %q", url, names)
 		}
 	}
