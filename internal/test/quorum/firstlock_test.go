@@ -3,6 +3,7 @@ package quorum_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -97,59 +98,66 @@ func TestFirstLockRetriesBesideAFrozenServer(t *testing.T) {
 	})
 }
 
-// A process's first lock waits for each frozen server. WithMaxWait(0) leaves time for that, or
-// a program that tries only once would never get the lock.
-func TestNoWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
-	for _, size := range []int{3, 5} {
-		inBubble(t, func(t *testing.T, s servers) {
-			s = s.grow(t, size)
-			for _, state := range []string{"new", "used"} {
-				p := s.process()
-				for i, link := range p.links {
-					link.SetDelay(ms)
-					if i > size/2 {
-						link.Freeze()
-					}
-				}
-				m := warlock.NewQuorumMutex(p.clients, key, time.Minute).WithMaxWait(0)
-				if locked, err := m.TryLockContext(t.Context()); !locked {
-					t.Fatalf("on %d %s servers: %v", size, state, err)
-				}
-				m.Unlock()
-			}
-		})
-	}
-}
-
-// Tries that begin during the process's first lock have time for a frozen server too.
-func TestNoWaitLeavesLaterTriesTimeForAMinority(t *testing.T) {
-	for frozen := range 3 {
-		for _, delay := range redistest.SampleFirst(10*ms, 0, ms, 300*ms, 900*ms) {
+// A process's first lock waits for each frozen server. WithMaxWait(0) leaves time for that, also
+// in tries that begin meanwhile. Otherwise a program that tries only once would never get a lock.
+func TestNoWaitLeavesTriesTimeForAMinority(t *testing.T) {
+	for _, frozen := range [][]int{{0}, {1}, {2}, {3, 4}} {
+		for _, gap := range redistest.SampleFirst(10*ms, 0, ms, 300*ms, 900*ms) {
 			inBubble(t, func(t *testing.T, s servers) {
-				p := s.process()
-				for _, link := range p.links {
-					link.SetDelay(ms)
+				s = s.grow(t, 2*len(frozen)+1)
+				for _, state := range []string{"new", "used"} {
+					p := s.process()
+					p.setRTT(2 * ms)
+					for _, server := range frozen {
+						p.links[server].Freeze()
+					}
+					var tries sync.WaitGroup
+					for _, key := range []string{"a", "b", "c", "d", "e", "f"} {
+						m := warlock.NewQuorumMutex(p.clients, state+key, time.Minute)
+						tries.Go(func() {
+							if ok, err := m.WithMaxWait(0).TryLockContext(t.Context()); !ok {
+								t.Errorf("%s, %d frozen, gap %v: %v", state, frozen, gap, err)
+								return
+							}
+							m.Unlock()
+						})
+						time.Sleep(gap)
+					}
+					tries.Wait()
 				}
-				p.links[frozen].Freeze()
-				var tries sync.WaitGroup
-				for _, key := range []string{"a", "b", "c", "d", "e", "f"} {
-					m := warlock.NewQuorumMutex(p.clients, key, time.Minute).WithMaxWait(0)
-					tries.Go(func() {
-						if locked, err := m.TryLockContext(t.Context()); !locked {
-							t.Errorf("with server %d frozen and a delay of %v: %v", frozen, delay, err)
-							return
-						}
-						m.Unlock()
-					})
-					time.Sleep(delay)
-				}
-				tries.Wait()
 			})
 		}
 	}
 }
 
-// Tries whose limit is too short for that fail only until the process knows its servers.
+// While a first lock waits for a distant server, later calls can already lock, and queue up to read
+// the frozen server's epoch. The first lock must not wait for each of those reads.
+func TestLaterCallsDoNotDelayAFirstLock(t *testing.T) {
+	firstLock := func(laterCalls int) (took time.Duration) {
+		inBubble(t, func(t *testing.T, s servers) {
+			s = s.grow(t, 5)
+			warmUp(t, s.process().guardedMutex())
+			p := s.process()
+			p.setRTT(2*ms, 2*ms, 2*ms, 40*ms, 2*ms)
+			p.links[4].Freeze()
+			m, began := p.guardedMutex(), time.Now()
+			for i := range laterCalls {
+				later := warlock.NewQuorumMutex(p.clients, strconv.Itoa(i), ttl)
+				time.AfterFunc(50*ms, func() { locktest.LockOnce(t, later) })
+			}
+			locktest.Lock(t, m)
+			took = time.Since(began)
+			m.Unlock()
+			time.Sleep(time.Minute)
+		})
+		return took
+	}
+	if alone, took := firstLock(0), firstLock(5); took > alone {
+		t.Errorf("the first lock took %v, but %v without later calls", took, alone)
+	}
+}
+
+// Tries whose limit is too short for a frozen server fail only until the process knows its servers.
 func TestShortTriesGetPastAMinority(t *testing.T) {
 	for _, frozen := range redistest.SampleFirst(0, 1, 2) {
 		inBubble(t, func(t *testing.T, s servers) {
