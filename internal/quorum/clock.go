@@ -116,6 +116,13 @@ func (c *clock) reached(server int, now time.Time) (reached time.Time, ok bool) 
 // token returns a fencing token above floor.
 func (c *clock) token(floor int64) int64 { return max(c.now(), floor+1) }
 
+// knows reports whether the time of the given server is known.
+func (c *clock) knows(server int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.offsets[server].at.IsZero()
+}
+
 // numKnown returns the number of servers whose time is known.
 func (c *clock) numKnown() int {
 	c.mu.Lock()

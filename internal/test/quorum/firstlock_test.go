@@ -157,6 +157,26 @@ func TestLaterCallsDoNotDelayAFirstLock(t *testing.T) {
 	}
 }
 
+// A process that locks once and exits starts the quarantine of a distant server that has lost its
+// data, although that takes more than a second. Otherwise the server might never vote again.
+func TestFirstLockStartsADistantQuarantine(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		warmUp(t, s.process().guardedMutex())
+		s[2].Do("FLUSHALL")
+		p := s.process()
+		p.setRTT(2*ms, 2*ms, 150*ms)
+		locktest.LockOnce(t, p.guardedMutex())
+		for _, client := range p.clients {
+			client.Close()
+		}
+		time.Sleep(time.Minute)
+		p = s.process()
+		p.links[0].Freeze()
+		locktest.LockOnce(t, p.guardedMutex().WithMaxWait(3*time.Second))
+		time.Sleep(time.Minute)
+	})
+}
+
 // Tries whose limit is too short for a frozen server fail only until the process knows its servers.
 func TestShortTriesGetPastAMinority(t *testing.T) {
 	for _, frozen := range redistest.SampleFirst(0, 1, 2) {
