@@ -32,6 +32,7 @@ var bugs = []uint64{
 	2690065686, // so was a new quorum, after a canceled first call
 	3905064427, // and so was one whose first caller was canceled while others waited
 	795081518,  // a try blamed a failed release that had succeeded since
+	3188716671, // a wait for the process's own permits blamed Redis after SetLimit
 	4071473609, // longer TTLs kept a lease from a distant server
 
 	9273, // a writer entered an RWMutex alongside a reader whose lease was deleted
