@@ -2,7 +2,6 @@ package send_test
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 	"testing"
 
@@ -13,23 +12,13 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests share one real cluster, which takes two seconds to come up.
-func TestCluster(t *testing.T) {
-	redistest.SkipWithoutServer(t)
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	for _, test := range []struct {
-		name string
-		run  func(t *testing.T, a, b *redistest.Server)
-	}{
-		{"one script per tag", testOneScriptPerTag},
-		{"cross-slot script", testCrossSlotScript},
-		{"moving slot", testMovingSlot}, // last, because it changes the slot map
-	} {
-		a.Do("FLUSHALL")
-		b.Do("FLUSHALL")
-		t.Run(test.name, func(t *testing.T) { test.run(t, a, b) })
-	}
+// onCluster runs test on a real cluster of one node. Which requests share a batch depends on
+// timers, so a test that counts them needs virtual time.
+func onCluster(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		s.ServeAllSlots()
+		test(t, s)
+	}, redistest.NodeArgs...)
 }
 
 // scriptCounter counts MultiKey calls, and the requests in them.
@@ -61,51 +50,48 @@ func (p *scriptCounter) hook() redistest.Hook {
 }
 
 // On a cluster, only requests with the same hash tag share a MultiKey call.
-func testOneScriptPerTag(t *testing.T, a, b *redistest.Server) {
-	var count scriptCounter
-	client := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
-		NewClient: func(o *redis.Options) *redis.Client {
-			c := redis.NewClient(o)
-			c.AddHook(count.hook())
-			return c
-		},
+func TestOneScriptPerTag(t *testing.T) {
+	onCluster(t, func(t *testing.T, s *redistest.Server) {
+		var count scriptCounter
+		client := redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: []string{s.Addr},
+			NewClient: func(*redis.Options) *redis.Client {
+				c := s.Client()
+				c.AddHook(count.hook())
+				return c
+			},
+		})
+		defer client.Close()
+		p := send.NewPipeline(client)
+		acquireBatch(t, p, holder, "{x}:0") // the first batch is never merged
+		acquireBatch(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "{y}:1")
+		if calls, requests := count.multiKey.Load(), count.merged.Load(); calls != 1 || requests != 4 {
+			t.Errorf("%d multi-key scripts had %d requests, want 1 with 4", calls, requests)
+		}
 	})
-	defer client.Close()
-	p := send.NewPipeline(client)
-	p.SetMaxDelay(never) // so that a batch group waits for all members
-	// The tags x and y are both on the second node.
-	acquireBatch(t, p, holder, "{x}:0") // the first batch is never merged
-	acquireBatch(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "{y}:1")
-	if calls, requests := count.multiKey.Load(), count.merged.Load(); calls != 1 || requests != 4 {
-		t.Errorf("%d multi-key scripts had %d requests, want 1 with 4", calls, requests)
-	}
 }
 
 // After a server rejects a cross-slot MultiKey call, requests are no longer merged.
-func testCrossSlotScript(t *testing.T, a, _ *redistest.Server) {
-	var keys []string
-	for i := 0; len(keys) < 5; i++ {
-		key := fmt.Sprint("lock:", i)
-		if a.Do("CLUSTER", "KEYSLOT", key).(int64) < 8192 {
-			keys = append(keys, key)
+func TestCrossSlotScript(t *testing.T) {
+	onCluster(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		var count scriptCounter
+		client.AddHook(count.hook())
+		p := send.NewPipeline(client)
+		for range 20 { // enough to make up for one skipped batch
+			acquireBatch(t, p, holder, numbered("lock:", 5)...)
 		}
-	}
-	client := a.Client()
-	var count scriptCounter
-	client.AddHook(count.hook())
-	p := send.NewPipeline(client)
-	p.SetMaxDelay(never) // so that a batch group waits for all members
-	for range 20 {       // enough to make up for one skipped batch
-		acquireBatch(t, p, holder, keys...)
-	}
-	if multiKey := count.multiKey.Load(); multiKey != 1 {
-		t.Errorf("got %d multi-key scripts, want 1", multiKey)
-	}
+		if multiKey := count.multiKey.Load(); multiKey != 1 {
+			t.Errorf("got %d multi-key scripts, want 1", multiKey)
+		}
+	})
 }
 
 // On a cluster, requests are batched per node and follow a slot that moves.
-func testMovingSlot(t *testing.T, a, b *redistest.Server) {
+func TestMovingSlot(t *testing.T) {
+	redistest.SkipWithoutServer(t)
+	a, b := redistest.StartNode(t), redistest.StartNode(t)
+	redistest.Cluster(t, a, b)
 	client := redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
 	})

@@ -20,15 +20,6 @@ import (
 // These tests use a real single-node cluster, or a ClusterClient with a fixed
 // slot map. systemtest covers multi-node clusters.
 
-var clusterNodeArgs = []string{"--cluster-enabled", "yes"}
-
-// serveAllSlots turns a server started with clusterNodeArgs into a one-node cluster.
-func serveAllSlots(s *redistest.Server) {
-	s.AddSlots(0, 0)
-	time.Sleep(3 * time.Second) // a new master refuses writes for 2 s
-	s.AddSlots(1, 16383)
-}
-
 // clusterClientOf returns a ClusterClient whose connections all lead to s.
 func clusterClientOf(
 	t *testing.T, s *redistest.Server, change ...func(*redis.ClusterOptions),
@@ -73,7 +64,7 @@ func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
 // Every script touches a single slot; a cluster would reject it otherwise.
 func TestPromiseOneSlotOnACluster(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		serveAllSlots(s)
+		s.ServeAllSlots()
 		ctx, client := t.Context(), clusterClientOf(t, s)
 		for _, key := range []string{"a", "{a}", "x{a}y", "}{a}", "a{b", "a}b", "{}{a}"} {
 			m := warlock.NewMutex(client, key, locktest.LongTTL)
@@ -89,7 +80,7 @@ func TestPromiseOneSlotOnACluster(t *testing.T) {
 			}
 		}
 		passEachID(t, s, client, clusterClientOf(t, s))
-	}, clusterNodeArgs...)
+	}, redistest.NodeArgs...)
 }
 
 func taggedIDs(tag string, n int) (ids []string) {
@@ -115,7 +106,7 @@ func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) erro
 // With a prefix hook on a cluster, untagged keys and WithReplicas fail at once.
 func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		serveAllSlots(s)
+		s.ServeAllSlots()
 		s.Link.SetReplicas(1)
 		for _, name := range []string{"hook", "hook that restores the keys", "hook without pipelines"} {
 			client := redistest.Variants[name](clusterClientOf(t, s), app)
@@ -129,13 +120,13 @@ func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 			}
 		}
 		wantNoKeys(t, s)
-	}, clusterNodeArgs...)
+	}, redistest.NodeArgs...)
 }
 
 // WithReplicas works with a prefix hook on a Client or on a ClusterClient's nodes.
 func TestReplicasWithAPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		serveAllSlots(s)
+		s.ServeAllSlots()
 		s.Link.SetReplicas(1)
 		cluster := clusterClientOf(t, s)
 		cluster.OnNewNode(func(node *redis.Client) { redistest.Prefixed(node, app) })
@@ -151,7 +142,7 @@ func TestReplicasWithAPrefix(t *testing.T) {
 			}
 			callAtOnce(t, ids, k.UnlockContext)
 		}
-	}, clusterNodeArgs...)
+	}, redistest.NodeArgs...)
 }
 
 // While one master is frozen with renewals in flight, locks on the other master

@@ -168,8 +168,8 @@ func TestSelectMovesNoLockOnACluster(t *testing.T) {
 		if len(s.Admin.ConfigGet(t.Context(), "cluster-databases").Val()) == 0 {
 			t.Skip("a cluster of this server has one database")
 		}
-		node := redistest.StartInBubble(t, append(clusterNodeArgs, "--cluster-databases", "16")...)
-		serveAllSlots(node)
+		node := redistest.StartInBubble(t, append(redistest.NodeArgs, "--cluster-databases", "16")...)
+		node.ServeAllSlots()
 		client := clusterClientOf(t, node)
 		mustMatch(t, client.Do(t.Context(), "SELECT", 5).Err(), nil)
 		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))

@@ -5,7 +5,18 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 )
+
+// NodeArgs start a server in a bubble as a cluster node.
+var NodeArgs = []string{"--cluster-enabled", "yes"}
+
+// ServeAllSlots turns a server started with NodeArgs into a one-node cluster.
+func (s *Server) ServeAllSlots() {
+	s.AddSlots(0, 0)
+	time.Sleep(3 * time.Second) // a new master refuses writes for 2 s
+	s.AddSlots(1, 16383)
+}
 
 // Cluster joins two nodes into a cluster, each with half of the slots.
 func Cluster(tb TB, a, b *Server) {
