@@ -146,8 +146,9 @@ func (w *world) checkRecovery(h *checker.History) []checker.Violation {
 	}
 	var unserved, lost []string
 	if len(s.failures) > s.checked/100 {
-		unserved = append(unserved, fmt.Sprintf("%d of %d calls failed from %v after a %s: %v",
-			len(s.failures), s.checked, recoveryTime, s.Cause, s.failures[0]))
+		unserved = append(unserved, fmt.Sprintf("%d of %d calls failed, begun %v to %v after a %s: %v",
+			len(s.failures), s.checked, recoveryTime, s.latest.Round(time.Millisecond), s.Cause,
+			s.failures[0]))
 	}
 	for _, o := range h.Ops {
 		if o.Lost != 0 || o.Taken {

@@ -21,6 +21,7 @@ type stream struct {
 	mu       sync.Mutex           // guards the fields below
 	checked  int                  // calls that began after recoveryTime
 	failures []error              // of those calls
+	latest   time.Duration        // how long after the Disturbance the last failed call began
 	due      map[string]time.Time // when each key that is no longer in use must be free
 	locked   []string             // describes the keys that were not
 }
@@ -69,6 +70,7 @@ func (s *stream) runCall(p *process, call, id string) {
 		s.checked++
 		if !served {
 			s.failures = append(s.failures, cmp.Or(err, warlock.ErrNotAcquired))
+			s.latest = max(s.latest, called-s.end())
 		}
 	}
 }
