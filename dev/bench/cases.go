@@ -66,6 +66,8 @@ var cases = []benchCase{
 	{"goroutines", rates(load{clients: 1, goroutines: 64}, mutexes...)},
 	{"relock", rates(alone, retaining, releasing)},
 	{"takeover", compare(timeTaken, takeover, retaining, releasing)},
+	{"read", rates(alone, warlockReader, redislockEvery("redislock", ms))},
+	{"several", rates(alone, warlockLockAll, redislockMulti)},
 	{"permit", rates(alone, warlockSemaphore(5), sortedSet(5))},
 	{"permits", rates(load{clients: 8, goroutines: 1, permits: 5, work: work},
 		warlockSemaphore(5), sortedSet(5))},

@@ -71,6 +71,14 @@ var warlockMutexEach = library{name: "warlock, a Mutex each", connect: func(e en
 	}
 }}
 
+var warlockReader = library{name: "warlock", connect: func(e env) client {
+	c := e.newRedis(e.addrs[0])
+	return shared(func(key string) locker {
+		rw := warlock.NewRWMutex(c, key, e.ttl)
+		return locker{lock: rw.RLockContext, unlock: rw.RUnlockContext}
+	})
+}}
+
 var warlockKeyed = library{name: "warlock", connect: func(e env) client {
 	k := warlock.NewKeyed(e.newRedis(e.addrs[0]), "k:", e.ttl)
 	return func(id string) locker {
