@@ -92,13 +92,18 @@ func explainFlockFlag(_ *cobra.Command, err error) error {
 }
 
 const runLong = `Acquire each KEY, run COMMAND, and release the locks when it and the processes
-that it started have exited. To leave a daemon running, start it with setsid(1).
-Keys are acquired in sorted order, so runs cannot deadlock unless they are
-nested. The exit status is the command's, or 128 + n if signal n killed it. A
-script without a #! line is run by /bin/sh.
+that it started have exited. Keys are acquired in sorted order, so runs cannot
+deadlock unless they are nested. A nested run on the same key waits forever. The
+exit status is the command's, or 128 + n if signal n killed it. A script without
+a #! line is run by /bin/sh.
+
+warlock neither waits for a daemon nor stops it. That is a process that has its
+own session, as from setsid(1), and whose parent has exited. On systems other
+than Linux, warlock sees only the command's process group.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the holder's ID) and
-WARLOCK_FENCE (the fencing token), each with one line per key.
+WARLOCK_FENCE (the fencing token), each with one line per key. With --max, the
+token is of no use.
 
 A duration is a number of seconds, or has units, as in 500ms, 5min, 1h30m or 2d.
 
@@ -109,17 +114,24 @@ each run checks only its own limit. --max cannot be combined with --shared or
 With --min-hold, the locks stay held after a command that ends early, and also if
 warlock is killed. That does not apply if the command could not be started.
 
-Signals are forwarded to the command's process group, or only to the command
-with --signal-command-only. Even then, the whole group gets signals from the
-terminal, when a lock is lost, and after the command has exited. A process in
-another group gets them once its parent and the command have exited.
+TERM, INT, HUP, QUIT, USR1 and USR2 are forwarded to the command's process
+group, or only to the command with --signal-command-only. Even then, the whole
+group gets signals from the terminal, when a lock is lost, and after the command
+has exited. A process in another group gets the first four once its parent and
+the command have exited. From then on, INT is forwarded as TERM, and such a
+signal turns status 0 into 128 + n. A signal that ends the wait for a lock can
+leave it held for one TTL or --min-hold. As PID 1, warlock reaps orphans.
 
 If Redis becomes unreachable, the command gets TERM and then KILL before the
 locks expire. If a lock is broken or deleted, warlock notices within a third of
-the TTL, and stops the command in the same way.
+the TTL, and stops the command in the same way. If warlock itself is killed or
+stopped, the process warlock-guard kills the command. It misses a process that
+has both its own group and a cleared environment. When a suspended machine
+resumes, the command runs briefly without the locks.
 
 If Redis is unreachable while warlock waits for a lock, it reports that on
-standard error and keeps waiting.`
+standard error and keeps waiting. If Redis does not confirm a release within a
+second, warlock leaves the lock to expire, and exits with the command's status.`
 
 func (r *runner) run(cmd *cobra.Command, args []string) error {
 	keys, command, err := splitArgs(cmd, args)

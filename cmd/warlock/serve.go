@@ -35,8 +35,21 @@ func newServe(s *settings) *cobra.Command {
 waiters. PATTERN is a Redis glob pattern for keys, such as "lock:invoice:*".
 Other keys can be neither viewed nor broken.
 
-To require authentication, set a token with --token-file or $WARLOCK_TOKEN.
-A token is required unless the server listens on a loopback address.`,
+To require authentication, set a token of at least 16 bytes with --token-file or
+$WARLOCK_TOKEN. A token is required unless the server listens on a loopback
+address. Browsers ask for it, and stay logged in for up to 12 hours. Programs
+send "Authorization: Bearer TOKEN". --log records failed logins and broken locks.
+
+Pass the host name that you type in the browser to --host. To prevent DNS
+rebinding, other names are refused, except localhost and that of --listen.
+
+HTTPS needs a reverse proxy. It must pass on the Host header, set
+X-Forwarded-Proto, and allow 60 s between reads. It may serve the pages under a
+path, which it must strip. Set a token then too, although serve does not insist.
+
+The search matches a lock's key, holder or mode, or a pattern for the whole key.
+It also finds waiters and other holders by the start of their name or ID. A
+value is shown or logged only if it has the form of warlock's IDs.`,
 		Example: `  warlock serve
   warlock serve 'lock:invoice:*' --allow-break
   warlock serve --listen :7379 --host locks.example.com --token-file /etc/warlock/token`,

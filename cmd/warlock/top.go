@@ -37,8 +37,13 @@ func newTop(s *settings) *cobra.Command {
 waiters first. Press Enter to see a lock's holders and queue, ? for help and q
 to quit. PATTERN is a Redis glob pattern for keys, such as "lock:invoice:*".
 
-In a large database, the list is incomplete until top has scanned every key
-once. Until then, --json reports the number of keys scanned as "searched".`,
+HELD is the time since top first saw the holder, and LEASE is the time left
+unless the holder renews.
+
+Unless PATTERN is an exact key, top and serve scan the database: at full speed
+for 2 seconds, or about a million keys, and then with under 5% of one Redis core.
+So in a large database, a lock can take minutes to appear. Until every key has
+been scanned once, --json reports the number of keys scanned as "searched".`,
 		Example: `  warlock top
   warlock top 'lock:invoice:*' --every 5s
   warlock top --json`,
