@@ -10,14 +10,11 @@ import (
 )
 
 // Release releases the lock on key if id holds it, and returns [ErrNotHeld]
-// otherwise. The lock passes to the first waiter, if any. Any process can call
-// Release, with an ID from [Lease.ID] or the value that a client set with
-// SET key id NX PX ttl. For a quorum lock, call it for each server.
+// otherwise. Any process can call it, with an ID from [Lease.ID] or [Inspect]. For
+// a quorum lock, call it for each server.
 //
-// If the holder is still running, it finds its lease lost at the next renewal.
-//
-// Goroutines that share the holder's Mutex, RWMutex, Keyed or Semaphore still wait
-// for it to unlock. See [WithMaxHold].
+// The lock passes to the first waiter. A holder that is still running finds its
+// lease lost at the next renewal.
 func Release(ctx context.Context, client redis.UniversalClient, key, id string) error {
 	return remote.Release(ctx, client, key, id)
 }

@@ -15,30 +15,22 @@ import (
 // Errors to test for with [errors.Is]. The errors that this package returns add
 // details such as the key, and wrap any context or go-redis error.
 var (
-	// ErrNotAcquired means that the lock was busy: in [TryAcquire], on every
-	// attempt of [WithRetry], or until [WithMaxWait] or the context's deadline
-	// ended the wait. A canceled call does not report it. If the call found a
-	// holder, the error also wraps a [BusyError].
+	// ErrNotAcquired means that the lock was busy until the call's deadline or limit.
+	// If the call found a holder, the error also wraps a [BusyError].
 	ErrNotAcquired = lock.ErrNotAcquired
 
-	// ErrUnavailable means that the last request to Redis failed with a
-	// transient error or got no reply, so the lock may or may not be free. If a
-	// wait ends during an outage, its error matches ErrUnavailable as well as the
-	// context's error, so test for ErrUnavailable first. It replaces
-	// ErrNotAcquired if a wait reaches any limit in an outage.
-	// A canceled call reports it only if Redis is known to have failed.
+	// ErrUnavailable means that Redis failed with a transient error or did not reply,
+	// so the lock may or may not be free. The error may match the context's error too,
+	// so test for ErrUnavailable first.
 	ErrUnavailable = lock.ErrUnavailable
 
-	// ErrNotDurable means that too few replicas acknowledged the lock in time
-	// (see [WithReplicas]), so it is not held. A retry may succeed: Lock retries,
-	// but LockContext returns the error without waiting for its context. For a few
-	// seconds after a replica fails, a call that waits behind other goroutines may
-	// report the last known holder instead.
+	// ErrNotDurable means that too few replicas acknowledged the lock in time (see
+	// [WithReplicas]), so it is not held. A retry may succeed.
 	ErrNotDurable = lock.ErrNotDurable
 
-	// ErrBadKey means that a key is empty, is longer than 128 KiB, or is the name of one
-	// of warlock's own keys, such as "{a}:warlock:fence". Only the last two can be true
-	// of the prefix and an ID of a [Keyed].
+	// ErrBadKey means that a key is empty, is longer than 128 KiB, or is the name of
+	// one of warlock's own keys, such as "{a}:warlock:fence". The key of a [Keyed]
+	// includes its prefix, so an ID may be empty.
 	ErrBadKey = lock.ErrBadKey
 
 	// ErrNotHeld means that the lock is not held by this Mutex, Lock or lease ID.
@@ -50,13 +42,9 @@ var (
 	ErrLeaseLost = lock.ErrLeaseLost
 )
 
-// A BusyError describes who held a lock when a call last failed to acquire it.
-// If the call found a holder, [errors.As] finds a BusyError in [ErrNotAcquired]
-// errors and in the error of a wait whose context ended. The target may be a
-// *BusyError or a BusyError.
-//
-// A waiter does not see every change of holder. If the last holder that it saw used
-// the same client and has released the lock since, only Key is set.
+// A BusyError describes who held a lock when a call failed to acquire it. Find it
+// with [errors.As]. If the last holder that the call saw is known to have released
+// the lock, only Key is set.
 type BusyError struct {
 	Key    string
 	Holder string // lease ID of the holder, or of one of the readers or permits

@@ -480,3 +480,122 @@ func ExampleNewQuorumMutex() {
 	// held: true
 	// locked again: true
 }
+
+// A long job lets a request go first.
+func ExampleLease_Wanted() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	mu := warlock.NewMutex(client, "lock:index", 10*time.Second)
+
+	mu.Lock()
+	defer mu.Unlock()
+
+	served := false
+	go func() { // a request, in any process
+		mu.Lock()
+		defer mu.Unlock()
+		fmt.Println("request served")
+		served = true
+	}()
+
+	for !served { // a real job loops until done
+		time.Sleep(10 * time.Millisecond) // one batch
+		select {
+		case <-mu.Lease().Wanted():
+			fmt.Println("job yields")
+			mu.Unlock()
+			mu.Lock() // queues behind the request
+		default:
+		}
+	}
+	fmt.Println("job continues")
+	// Output:
+	// job yields
+	// request served
+	// job continues
+}
+
+// One process leads, and the others wait to take over.
+func Example_leaderElection() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	mu := warlock.NewMutex(client, "lock:leader", 10*time.Second)
+	ctx, stop := context.WithCancel(context.Background()) // or signal.NotifyContext
+	defer stop()
+
+	lead := func(ctx context.Context) error {
+		fmt.Println("leading")
+		stop()       // simulate a shutdown signal
+		<-ctx.Done() // also canceled if the lease is lost
+		return ctx.Err()
+	}
+	for ctx.Err() == nil {
+		if err := mu.Do(ctx, lead); err != nil && ctx.Err() == nil {
+			log.Print("not leading: ", err)
+			time.Sleep(time.Second) // back off
+		}
+	}
+	fmt.Println("another process can lead:", mu.TryLock())
+	// Output:
+	// leading
+	// another process can lead: true
+}
+
+// One machine runs a job, even if another starts after it has finished.
+func ExampleWithMinHold() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	report := func(context.Context) error { return nil }
+
+	for machine := range 2 {
+		mu := warlock.NewMutex(client, "lock:report", 10*time.Second,
+			warlock.WithMinHold(50*time.Second)) // the job runs every minute
+		ran, err := mu.TryDo(context.Background(), report)
+		fmt.Println("machine", machine, "ran:", ran, err)
+	}
+	// Output:
+	// machine 0 ran: true <nil>
+	// machine 1 ran: false <nil>
+}
+
+// Each account has its own fencing token.
+func ExampleKeyed_DoAll() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	accounts := warlock.NewKeyed(client, "lock:account:", 10*time.Second)
+
+	// add stands for an UPDATE that checks the token. Run both in one transaction.
+	add := func(account string, amount, fence int64) { fmt.Println(account, amount, fence > 0) }
+
+	ids := []string{"bob", "alice"} // locks lock:account:bob and lock:account:alice
+	err = accounts.DoAll(context.Background(), ids, func(ctx context.Context) error {
+		add("bob", -10, accounts.Lease("bob").Fence())
+		add("alice", 10, accounts.Lease("alice").Fence())
+		return nil
+	})
+	fmt.Println("error:", err)
+	// Output:
+	// bob -10 true
+	// alice 10 true
+	// error: <nil>
+}

@@ -82,17 +82,14 @@ func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Sta
 }
 
 // List yields the status of every held or awaited lock whose key matches a Redis
-// glob pattern, such as "lock:invoice:*", in no particular order. An empty
-// pattern matches all keys. List finds locks by their auxiliary keys, so it omits
-// a lock taken with a plain SET NX unless a Mutex is waiting for it. If a client
-// hook adds a key prefix, List yields only locks with that prefix, and strips it.
+// glob pattern, such as "lock:invoice:*", in no particular order. An empty pattern
+// matches all keys. It omits a lock taken with a plain SET NX, unless warlock waits
+// for it. If a client hook adds a key prefix, List yields only locks with that
+// prefix, and strips it.
 //
-// List incrementally scans all keys of the server, or of every master in a
-// cluster, and may miss a lock that is acquired or released meanwhile. If one
-// lock cannot be inspected, List yields its key with the error and continues.
-// Any other error ends the iteration, including the error for a client that is
-// connected to just one node of a cluster. Like your own commands, the scan is in
-// another database if a SELECT has left a pooled connection there.
+// List scans all keys of the server, or of every master in a cluster, and may miss
+// a lock that changes meanwhile. If one lock cannot be inspected, List yields its
+// key with the error and continues. Any other error ends the iteration.
 func List(
 	ctx context.Context, client redis.UniversalClient, pattern string,
 ) iter.Seq2[Status, error] {

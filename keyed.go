@@ -13,21 +13,15 @@ import (
 
 // A Keyed is a set of locks, one for each ID. The lock for an ID behaves like a
 // [Mutex] or [RWMutex] with the key prefix + id, and is the same lock in Redis.
+// Concurrent requests are sent in pipelines.
 //
-// Create a Keyed with [NewKeyed]; the zero value is not usable. A Keyed is safe
-// for concurrent use and must not be copied after first use.
+// Create a Keyed with [NewKeyed]. It is safe for concurrent use and must not be
+// copied.
 //
-// An ID uses memory in the process only while it is held or awaited. In Redis,
-// its last fencing token takes about 150 bytes and stays for up to the TTL plus
-// two minutes after the lock was last acquired or renewed. With a 10 s TTL, 1000
-// new IDs per second take about 20 MB.
-//
-// A Keyed batches concurrent requests into one pipeline per server, where one
-// script may serve many locks; a [redis.Hook] sees both. Renewals of locks that
-// were acquired together are spread over time, and need no goroutine per lock.
-//
-// An ID may be any string of bytes, on a Cluster too. [ErrBadKey] lists the two
-// exceptions. Methods that return an error return it, and the others panic with it.
+// An ID may be any string of bytes, except as [ErrBadKey] says. Methods that cannot
+// return that error panic with it. An ID uses memory in the process only while it
+// is held or awaited. In Redis, its last fencing token takes about 150 bytes, for
+// the TTL plus two minutes.
 type Keyed struct {
 	_       noCopy
 	table   *keyed.Table
@@ -57,9 +51,8 @@ func NewQuorumKeyed(
 	return &Keyed{table: keyed.NewQuorum(servers(clients), prefix, ttl, o), maxWait: o.MaxWait}
 }
 
-// WithMaxWait returns the same locks with another limit on the wait, so that requests
-// and workers can share one Keyed. See [Mutex.WithMaxWait]. With a d of 0, [Keyed.DoAll]
-// and [Keyed.LockAll] try all their IDs once.
+// WithMaxWait returns the same locks with another limit on the wait. See
+// [Mutex.WithMaxWait].
 func (k *Keyed) WithMaxWait(d time.Duration) *Keyed {
 	return &Keyed{table: k.table, maxWait: lock.NewMaxWait(d)}
 }
@@ -67,14 +60,12 @@ func (k *Keyed) WithMaxWait(d time.Duration) *Keyed {
 // Lock locks id. See [Mutex.Lock].
 func (k *Keyed) Lock(id string) { k.table.Lock(id, lock.Write) }
 
-// LockContext locks id, or returns an error, after which the caller must not
-// unlock id. See [Mutex.LockContext].
+// LockContext locks id, or returns an error. See [Mutex.LockContext].
 func (k *Keyed) LockContext(ctx context.Context, id string) error {
 	return k.table.LockContext(ctx, id, lock.Write, k.maxWait)
 }
 
-// TryLock tries to lock id. Call Unlock only if it returned true. See
-// [Mutex.TryLock].
+// TryLock tries to lock id. See [Mutex.TryLock].
 func (k *Keyed) TryLock(id string) bool { return k.table.TryLock(id, lock.Write, k.maxWait) }
 
 // TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
@@ -108,12 +99,9 @@ func (k *Keyed) RDo(ctx context.Context, id string, fn func(context.Context) err
 	return k.table.Do(ctx, id, lock.Read, k.maxWait, fn)
 }
 
-// DoAll locks ids as [Keyed.LockAll] does, calls fn, and unlocks them. The
-// context passed to fn is canceled when ctx is done, when any of the leases is
-// lost, and when fn returns. fn gets each ID's lease, and so its fencing token,
-// from [Keyed.Lease]. DoAll returns errors as [Mutex.Do] does.
-//
-// fn must hold all of ids when it returns, or DoAll may unlock their next holders.
+// DoAll locks ids as [Keyed.LockAll] does, calls fn, and unlocks them. It behaves
+// like [Mutex.Do], and cancels fn's context if any of the leases is lost. fn gets
+// each ID's lease from [Keyed.Lease], and must hold all of ids when it returns.
 func (k *Keyed) DoAll(ctx context.Context, ids []string, fn func(context.Context) error) error {
 	return k.table.DoAll(ctx, ids, k.maxWait, fn)
 }
@@ -129,14 +117,13 @@ func (k *Keyed) Locker(id string) sync.Locker {
 // RLock locks id for reading. See [RWMutex.RLock].
 func (k *Keyed) RLock(id string) { k.table.Lock(id, lock.Read) }
 
-// RLockContext locks id for reading, or returns an error, after which the caller
-// must not unlock id. See [RWMutex.RLockContext].
+// RLockContext locks id for reading, or returns an error. See
+// [RWMutex.RLockContext].
 func (k *Keyed) RLockContext(ctx context.Context, id string) error {
 	return k.table.LockContext(ctx, id, lock.Read, k.maxWait)
 }
 
-// TryRLock tries to lock id for reading. Call RUnlock only if it returned true.
-// See [RWMutex.TryRLock].
+// TryRLock tries to lock id for reading. See [RWMutex.TryRLock].
 func (k *Keyed) TryRLock(id string) bool { return k.table.TryLock(id, lock.Read, k.maxWait) }
 
 // TryRLockContext is like TryRLock but returns errors. See

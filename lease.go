@@ -19,36 +19,35 @@ func (l *Lease) hold() *lock.Hold {
 	return (*lock.Hold)(l)
 }
 
-// LeaseFrom returns the lease of the Do, TryDo or RDo call that ctx derives
-// from. It returns nil for any other context, including one from [Keyed.DoAll],
-// which holds several leases: use [Keyed.Lease] there. Unlike that method,
-// LeaseFrom never returns the lease of a goroutine that locked later.
+// LeaseFrom returns the lease of the Do, TryDo or RDo call that ctx derives from.
+// It returns nil for any other context, including one from [Keyed.DoAll], which
+// holds several leases.
 func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx)) }
 
-// WhileHeld returns a context for work that should stop only if its lock is lost. Call
-// it with the context that Do, TryDo, RDo or DoAll passes to its function, or one derived
-// from it. The result has the same values, but ignores the caller's cancellation and
-// deadline. So a shutdown ends the wait for a lock, and lets work that has begun finish.
+// WhileHeld returns a context for work that should stop only if its lock is lost.
+// Call it with the context that Do, TryDo, RDo or DoAll passes to its function. The
+// result has the same values, but ignores the caller's cancellation and deadline.
 //
-// It is canceled when the function returns, or when a lease of that call is lost. After
-// a loss, its [context.Cause] is [ErrLeaseLost]. If the call was made under another lock's
-// context, it also ends when that lock is lost or unlocked. But a job that was detached
-// with [context.WithoutCancel] outlives that unlock, unless its own context has
-// ended by then.
-//
-// Outside any lock, WhileHeld returns ctx.
+// It is canceled when the function returns, or with the cause [ErrLeaseLost] when a
+// lease of that call is lost. If the call was made under another lock's context, it
+// also ends when that lock is lost or unlocked. A job that was detached with
+// [context.WithoutCancel] outlives that unlock. Outside any lock, WhileHeld returns
+// ctx.
 func WhileHeld(ctx context.Context) context.Context { return lock.WhileHeld(ctx) }
 
-// ID returns the lease ID, which for an exclusive lock is the value of its key
-// in Redis. Any process can pass it to [Release] or [Extend].
+// ID returns the lease ID, which for an exclusive lock is the value of its key in
+// Redis. Any process can pass it to [Release] or [Extend].
 //
-// Call ID before unlocking. That makes Unlock release the lease in Redis rather
-// than pass it to another goroutine or retain it. If ID is first called after
-// the unlock, it may return an ID that holds nothing.
+// Call ID before unlocking; later it may return an ID that holds nothing. It makes
+// the unlock go to Redis, which is slower than passing the lock to another
+// goroutine.
 func (l *Lease) ID() string { return l.hold().ID() }
 
 // Fence returns the fencing token. It is higher than the token of every earlier
-// acquisition of the key, and less than 2^53.
+// acquisition of the key, and less than 2^53. Send it with each write, and have the
+// storage reject a token that is lower than one it has seen, as the [guide] shows.
+//
+// [guide]: https://github.com/warlock-go/warlock/blob/main/docs/guide.md#fencing-tokens
 func (l *Lease) Fence() int64 { return l.hold().Fence() }
 
 // Context returns a context that is canceled when the lease ends, at the latest
@@ -58,19 +57,11 @@ func (l *Lease) Fence() int64 { return l.hold().Fence() }
 func (l *Lease) Context() context.Context { return l.hold().Context() }
 
 // Wanted returns a channel that is closed when this lease blocks a waiter in any
-// process. Use it for work that can yield, such as a batch job or a stalled
-// upload. Do not use it to make a leader step down, because a standby is always
-// waiting.
+// process. Tries do not count. Use it for work that can yield, but not to make a
+// leader step down, because a standby is always waiting.
 //
-// Attempts that do not queue (TryLock, [WithRetry] with a limit) do not count,
-// nor do waiters that have given up or are known to be dead. When a [Semaphore]
-// is full, all its holders block the waiter.
-//
-// A waiter on the same Mutex, RWMutex, Keyed or Semaphore is noticed at once.
-// Any other waiter is noticed within a few round trips if the lock is retained
-// (see [WithRetention]), and otherwise one round trip after the next renewal.
-// Renewals are a third of the TTL apart; [Lease.Extend] postpones the next one,
-// and with [WithoutRenewal] there are none.
+// A waiter that shares the holder's lock is noticed at once. Any other is noticed
+// just after the next renewal, so never with [WithoutRenewal].
 func (l *Lease) Wanted() <-chan struct{} { return l.hold().Wanted() }
 
 // Deadline returns the local time at which the lease ends unless it is renewed.

@@ -10,35 +10,20 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// An RWMutex is a distributed reader/writer lock. It can be held by any number
-// of readers, in any number of processes, or by a single writer. Both readers
-// and writers exclude a [Mutex] with the same key, and any client that locks it
-// with SET key id NX PX ttl.
+// An RWMutex is a distributed reader/writer lock. It can be held by any number of
+// readers, in any number of processes, or by a single writer. Both exclude a
+// [Mutex] with the same key. Within a process, it synchronizes as [sync.RWMutex]
+// does, even if a lease is lost.
 //
-// Create an RWMutex with [NewRWMutex]; the zero value is not usable. An RWMutex
-// is safe for concurrent use and must not be copied after first use.
+// Create an RWMutex with [NewRWMutex]. It is safe for concurrent use and must not
+// be copied.
 //
-// Readers and writers wait in one FIFO queue, and consecutive readers get the
-// lock together. A waiting writer blocks later readers, so neither side starves.
-// As with sync.RWMutex, this prohibits recursive read-locking, and a read lock
-// cannot be upgraded: a goroutine that calls RLock or Lock while it holds a read
-// lock can deadlock.
+// Readers and writers wait in one FIFO queue, and consecutive readers get the lock
+// together. A waiting writer blocks later readers, which prohibits recursive
+// read-locking.
 //
-// The goroutines that read through one RWMutex share one lease, which is renewed
-// and expires independently of other readers' leases. Further readers usually
-// join it without a round trip, unless a writer is waiting. Those that have to
-// wait for another process's writer enter the queue in Redis only after the
-// current readers of their RWMutex have unlocked.
-//
-// A writer waits for the readers of its own RWMutex even if their lease is lost.
-// It then leaves the queue until they have unlocked, so other processes can get
-// the lock meanwhile.
-//
-// In the terminology of the Go memory model, within a process the n'th call to
-// Unlock “synchronizes before” the m'th call to Lock for any n < m. For any
-// call to RLock there is an n such that the n'th call to Unlock “synchronizes
-// before” the return of RLock, and the matching RUnlock “synchronizes before”
-// the return of the n+1'th call to Lock, as with sync.RWMutex.
+// The readers of one RWMutex share one lease. Further readers usually join it
+// without a round trip.
 type RWMutex struct {
 	_       noCopy
 	lock    *lock.Lock
@@ -63,14 +48,12 @@ func (rw *RWMutex) WithMaxWait(d time.Duration) *RWMutex {
 // Lock locks rw for writing. See [Mutex.Lock].
 func (rw *RWMutex) Lock() { rw.lock.Lock(lock.Write) }
 
-// LockContext locks rw for writing, or returns an error, after which the caller
-// must not unlock rw. See [Mutex.LockContext].
+// LockContext locks rw for writing, or returns an error. See [Mutex.LockContext].
 func (rw *RWMutex) LockContext(ctx context.Context) error {
 	return rw.lock.LockContext(ctx, lock.Write, rw.maxWait)
 }
 
-// TryLock tries to lock rw for writing. Call Unlock only if it returned true.
-// See [Mutex.TryLock].
+// TryLock tries to lock rw for writing. See [Mutex.TryLock].
 func (rw *RWMutex) TryLock() bool { return rw.lock.TryLock(lock.Write, rw.maxWait) }
 
 // TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
@@ -98,9 +81,7 @@ func (rw *RWMutex) TryDo(ctx context.Context, fn func(context.Context) error) (b
 	return rw.lock.TryDo(ctx, lock.Write, rw.maxWait, fn)
 }
 
-// RDo calls fn with rw locked for reading, under the lease that all readers of
-// rw share. See [Mutex.Do]. If fn unlocks rw and locks it again, its context is
-// canceled only if that lease has ended.
+// RDo calls fn with rw locked for reading. See [Mutex.Do].
 func (rw *RWMutex) RDo(ctx context.Context, fn func(context.Context) error) error {
 	return rw.lock.Do(ctx, lock.Read, rw.maxWait, fn)
 }
@@ -115,16 +96,13 @@ func (rw *RWMutex) Lease() *Lease { return (*Lease)(rw.lock.Held(lock.Write)) }
 // RLock locks rw for reading. It blocks and panics as [Mutex.Lock] does.
 func (rw *RWMutex) RLock() { rw.lock.Lock(lock.Read) }
 
-// RLockContext locks rw for reading. It waits and returns errors as
-// [Mutex.LockContext] does. Do not call RUnlock after an error, because that
-// would release another reader's lock.
+// RLockContext locks rw for reading, or returns an error. See [Mutex.LockContext].
 func (rw *RWMutex) RLockContext(ctx context.Context) error {
 	return rw.lock.LockContext(ctx, lock.Read, rw.maxWait)
 }
 
-// TryRLock tries to lock rw for reading and reports whether it succeeded. It
-// fails if a writer holds or is waiting for the lock, and on any error. Call
-// RUnlock only if it returned true.
+// TryRLock tries to lock rw for reading. It fails if a writer holds or awaits the
+// lock. See [Mutex.TryLock].
 func (rw *RWMutex) TryRLock() bool { return rw.lock.TryLock(lock.Read, rw.maxWait) }
 
 // TryRLockContext is like TryRLock but returns errors. See
@@ -137,9 +115,9 @@ func (rw *RWMutex) TryRLockContext(ctx context.Context) (bool, error) {
 // Only the last reader of rw contacts Redis, to release the lease.
 func (rw *RWMutex) RUnlock() { rw.lock.Unlock(lock.Read) }
 
-// RUnlockContext is like RUnlock but returns errors, as [Mutex.UnlockContext]
-// does. Readers are indistinguishable, so a lost lease is reported to the next
-// reader that unlocks, even if that reader locked under a later lease.
+// RUnlockContext is like RUnlock but returns errors, as [Mutex.UnlockContext] does.
+// Readers are indistinguishable, so a lost lease is released by, and reported to,
+// the next reader that unlocks.
 func (rw *RWMutex) RUnlockContext(ctx context.Context) error {
 	return rw.lock.UnlockContext(ctx, lock.Read)
 }
@@ -148,14 +126,10 @@ func (rw *RWMutex) RUnlockContext(ctx context.Context) error {
 // and rw.RUnlock.
 func (rw *RWMutex) RLocker() sync.Locker { return &locker{rw.RLock, rw.RUnlock} }
 
-// RLease returns the readers' lease, or nil if rw is not locked for reading. If
-// the lease is lost, RLease keeps returning it until another reader locks rw or
-// the last reader unlocks it.
-//
-// All readers of rw share the lease, with one ID and one fencing token, which is
-// higher than every earlier writer's. The lease ends when the last reader
+// RLease returns the lease that the readers of rw share, or nil if it has none. Its
+// fencing token is higher than every earlier writer's. It ends when the last reader
 // unlocks. [WithMaxHold], and the TTL under [WithoutRenewal], count from when the
-// most recent reader joined.
+// latest reader joined.
 func (rw *RWMutex) RLease() *Lease { return (*Lease)(rw.lock.Held(lock.Read)) }
 
 // A locker adapts a pair of functions to sync.Locker.

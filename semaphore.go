@@ -9,32 +9,19 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// A Semaphore limits how many goroutines, across all processes, do something at
-// the same time. Each of them holds one permit.
+// A Semaphore limits how many goroutines, across all processes, do something at the
+// same time. Each of them holds one permit, with a lease of its own. A permit whose
+// lease was lost still counts against its own Semaphore until it is released,
+// except with [WithoutRenewal]. Waiters are served in FIFO order. Fencing tokens
+// are of no use here, because holders run concurrently.
 //
-//	imports := warlock.NewSemaphore(client, "lock:imports", 5, 10*time.Second)
-//	err := imports.Do(ctx, importNext) // at most 5 at a time
+// Create a Semaphore with [NewSemaphore]. It is safe for concurrent use and must
+// not be copied. It excludes a [Mutex] with the same key. For a limit on each of
+// many keys, use [Do] with [WithLimit].
 //
-// Create a Semaphore with [NewSemaphore]; the zero value is not usable. A
-// Semaphore is safe for concurrent use and must not be copied after first use.
-// It excludes a Mutex with the same key. For a limit on each of many keys, such
-// as one per tenant, use [Do] with [WithLimit].
-//
-// Each permit has its own lease. If a process crashes, its permits expire after
-// the TTL. A permit whose lease was lost still counts against its own Semaphore
-// until it is released, except with [WithoutRenewal]. Fencing tokens are of no use
-// here, because permits that are held at the same time have different tokens, in
-// no particular order.
-//
-// The limit is not stored in Redis: a process gets a permit when fewer than its
-// own limit are held. A crash therefore cannot corrupt the count, and a rollout
-// can change the limit. While limits differ, a waiter with the lower limit also
-// delays the waiters behind it.
-//
-// Waiters are served in FIFO order: the goroutines of one Semaphore in the order
-// of their calls, and all requests in the order in which they reach Redis. A
-// Semaphore requests permits for up to n goroutines at once, while the rest wait
-// locally. A release wakes one waiter.
+// The limit is not stored in Redis: a process gets a permit when fewer than its own
+// limit are held. So a rollout can change the limit, but meanwhile a waiter with
+// the lower one delays those behind it.
 type Semaphore struct {
 	semaphore lock.Semaphore
 }
@@ -58,14 +45,12 @@ func (s *Semaphore) WithMaxWait(d time.Duration) *Semaphore {
 	return &Semaphore{semaphore: s.semaphore.WithMaxWait(lock.NewMaxWait(d))}
 }
 
-// Acquire takes a permit. It waits and returns errors as [Mutex.LockContext]
-// does. Do not call Release after an error, because that would release another
-// goroutine's permit.
+// Acquire takes a permit, or returns an error, after which the caller must not call
+// Release. See [Mutex.LockContext].
 func (s *Semaphore) Acquire(ctx context.Context) error { return s.semaphore.Acquire(ctx) }
 
-// TryAcquire tries to take a permit without waiting and reports whether it
-// succeeded. It fails if all permits are held or others are waiting, and on any
-// error. Call Release only if it returned true. See [Mutex.TryLock].
+// TryAcquire tries to take a permit. It fails if all are held or others are
+// waiting. See [Mutex.TryLock].
 func (s *Semaphore) TryAcquire() bool { return s.semaphore.TryAcquire() }
 
 // TryAcquireContext is like TryAcquire but returns errors. See
@@ -74,15 +59,12 @@ func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
 	return s.semaphore.TryAcquireContext(ctx)
 }
 
-// Release releases a permit. Call it once for each successful Acquire or
-// TryAcquire. It panics if s holds no permit, and logs errors as [Mutex.Unlock]
-// does.
+// Release releases a permit. It panics if s holds none, and logs errors as
+// [Mutex.Unlock] does.
 //
-// Permits are interchangeable: Release releases a lost one first, and otherwise
-// the oldest, which need not be the caller's. [WithMaxHold] therefore cannot
-// single out a stuck goroutine. If you need that, use the function [Do] or
-// [Acquire] with [WithLimit]. With [WithoutRenewal], release either all permits or
-// none: each one that is left to expire takes the place of a later Release.
+// Permits are interchangeable: Release releases a lost one first, and otherwise the
+// oldest, which need not be the caller's. So with [WithoutRenewal], release either
+// all permits or none. To release a particular one, use [Acquire] with [WithLimit].
 func (s *Semaphore) Release() { s.semaphore.Release() }
 
 // ReleaseContext is like Release but returns errors. See [Mutex.UnlockContext].

@@ -15,16 +15,17 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// recipe returns the recipe from docs/cli.md in the given language, adapted to use s and,
+// recipe returns the recipe from docs/cli.md under the given heading, adapted to use s and,
 // instead of /usr/local/bin, dir. It installs script there under the name job.
-func recipe(t *testing.T, s *redistest.Server, language, job, script string) (text, dir string) {
+func recipe(t *testing.T, s *redistest.Server, heading, job, script string) (text, dir string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/cli.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, recipes, _ := strings.Cut(string(page), "\n## Recipes\n")
-	_, text, _ = strings.Cut(recipes, "```"+language+"\n")
+	_, text, _ = strings.Cut(string(page), "\n### "+heading)
+	_, text, _ = strings.Cut(text, "```")
+	_, text, _ = strings.Cut(text, "\n") // after the language
 	text, _, _ = strings.Cut(text, "```")
 	const elsewhere = "redis://redis.internal:6379"
 	if !strings.Contains(text, "WARLOCK_REDIS="+elsewhere+"\n") {
@@ -41,7 +42,7 @@ func recipe(t *testing.T, s *redistest.Server, language, job, script string) (te
 func TestRecipeForCron(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	text, _ := recipe(t, s, "crontab", "report", "echo reported")
+	text, _ := recipe(t, s, "Cron", "report", "echo reported")
 	var env []string
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -61,10 +62,23 @@ func TestRecipeForCron(t *testing.T) {
 	}
 }
 
+func TestRecipeForAJobThatHangs(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	text, dir := recipe(t, s, "A job that may hang", "backup", "sleep 1000")
+	cmd := exec.Command("/bin/sh", "-ec", strings.Replace(text, "30s 10m", "10m 0.1s", 1))
+	cmd.Dir = dir
+	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
+	child.Start(t, cmd).WantExit(124)
+	if holders := inspect(t, s, "lock:backup").Holders; len(holders) > 0 {
+		t.Errorf("the lock is still held by %v", holders)
+	}
+}
+
 func TestRecipeForCI(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	text, dir := recipe(t, s, "sh", "deploy.sh", `echo "as $WARLOCK_ID"`)
+	text, dir := recipe(t, s, "A deploy lock", "deploy.sh", `echo "as $WARLOCK_ID"`)
 	cmd := exec.Command("/bin/sh", "-ec", text)
 	cmd.Dir = dir
 	cmd.Env = []string{
@@ -81,7 +95,7 @@ func TestRecipeForCI(t *testing.T) {
 func TestRecipeForSystemd(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	text, _ := recipe(t, s, "ini", "reports", "echo leading; exec sleep 1000")
+	text, _ := recipe(t, s, "A leader", "reports", "echo leading; exec sleep 1000")
 	unit := make(map[string][]string)
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)=(.*)$`).FindAllStringSubmatch(text, -1) {
 		unit[m[1]] = append(unit[m[1]], strings.Fields(m[2])...)

@@ -9,7 +9,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These complete the two sides of the diff in coming-from.md. Each program withdraws 5.
+// These complete the two sides of the diff in the guide. Each program withdraws 5.
 const (
 	beforeProgram = `package main
 
@@ -53,17 +53,17 @@ func main() { withdraw(5) }
 `
 )
 
-// sideOfDiff returns template with the diff of coming-from.md, without the lines marked with omit.
+// sideOfDiff returns template with the diff of the guide, without the lines marked with omit.
 func sideOfDiff(t *testing.T, template, omit string) program {
 	t.Helper()
-	diff := find(t, read(t, docs+"coming-from.md"), "(?ms)^```diff\n(.*?)^```$")
+	diff := find(t, read(t, docs+"guide.md"), "(?ms)^```diff\n(.*?)^```$")
 	var code strings.Builder
 	for line := range strings.Lines(diff) {
 		if !strings.HasPrefix(line, omit) {
 			code.WriteString(strings.TrimLeft(line, "+- "))
 		}
 	}
-	return program{source: longTimeouts.Replace(strings.Replace(template, "DIFF", code.String(), 1))}
+	return program{source: longTTL.Replace(strings.Replace(template, "DIFF", code.String(), 1))}
 }
 
 func TestFromSyncBefore(t *testing.T) {

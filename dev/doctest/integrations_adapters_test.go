@@ -16,6 +16,15 @@ import (
 
 // What follows is copied from integrations.md: go test -run Shown . -take
 
+// once returns a job that one machine runs at each tick.
+func once(mu *warlock.Mutex, job func(context.Context) error) func() {
+	return func() {
+		if ran, err := mu.TryDo(context.Background(), job); err != nil {
+			slog.Error("job failed", "started", ran, "error", err)
+		}
+	}
+}
+
 // A jobLocker lets one machine run a job.
 type jobLocker struct{ locks *warlock.Keyed }
 
@@ -61,15 +70,6 @@ func (e *jobElector) IsLeader(ctx context.Context) error {
 		err = warlock.ErrNotAcquired
 	}
 	return err
-}
-
-// once returns a job that one machine runs at each tick.
-func once(mu *warlock.Mutex, job func(context.Context) error) func() {
-	return func() {
-		if ran, err := mu.TryDo(context.Background(), job); err != nil {
-			slog.Error("job failed", "started", ran, "error", err)
-		}
-	}
 }
 
 // A lockedStorage is a Storage whose locks are in Redis.

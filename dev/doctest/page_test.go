@@ -2,7 +2,6 @@ package doctest
 
 import (
 	"context"
-	"fmt"
 	"go/format"
 	"os"
 	"os/exec"
@@ -38,56 +37,28 @@ func find(t *testing.T, text, pattern string) string {
 	return found[1]
 }
 
-// A program is a Go program on a page.
+// A program is a Go program that is made from a page or an example.
 type program struct {
-	name   string // page name and position on the page, counting from 1
 	source string
-	output string // expected output, from the trailing Output comment
+	output string // what it should print
 }
 
 var (
-	goBlock       = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
-	outputComment = regexp.MustCompile(`(?ms)^// Output:[ \n](.*)\z`)
-	testFunction  = regexp.MustCompile(`(?m)^func Test`)
+	goBlock      = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
+	testFunction = regexp.MustCompile(`(?m)^func Test`)
 )
 
-// programs returns the programs on a page. It fails the test if a Go code block
-// is neither a test file nor a complete program with an Output comment.
-func programs(t *testing.T, page string) []program {
-	t.Helper()
-	var all []program
-	for i, block := range goBlock.FindAllStringSubmatch(read(t, page), -1) {
-		if testFunction.MatchString(block[1]) {
-			continue
-		}
-		name := fmt.Sprint(filepath.Base(page), " ", i+1)
-		p := program{name: name, source: block[1]}
-		output := outputComment.FindStringSubmatch(p.source)
-		if !strings.HasPrefix(p.source, "package main\n") || output == nil {
-			t.Errorf("%s is not a program ending in an Output comment:\n%s", p.name, p.source)
-			continue
-		}
-		p.output = regexp.MustCompile(`(?m)^// ?`).ReplaceAllString(output[1], "")
-		all = append(all, p)
-	}
-	if len(all) == 0 {
-		t.Errorf("no program found on %s", page)
-	}
-	return all
-}
-
-// testFiles returns the Go code blocks on a page that declare tests.
-func testFiles(t *testing.T, page string) (all []string) {
+// goBlocks returns the Go code on a page: the blocks that are test files, and the others.
+func goBlocks(t *testing.T, page string) (tests, snippets []string) {
 	t.Helper()
 	for _, block := range goBlock.FindAllStringSubmatch(read(t, page), -1) {
 		if testFunction.MatchString(block[1]) {
-			all = append(all, block[1])
+			tests = append(tests, block[1])
+		} else {
+			snippets = append(snippets, block[1])
 		}
 	}
-	if len(all) == 0 {
-		t.Errorf("no test found on %s", page)
-	}
-	return all
+	return tests, snippets
 }
 
 // commandTimeout bounds one build or run of a program. It is long because the

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,38 +16,43 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	_ "github.com/jackc/pgx/v5/stdlib" // for the program
+	_ "github.com/jackc/pgx/v5/stdlib" // for the example
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// TestPostgreSQL checks the fencing examples in the guide and the package comment
+// TestPostgreSQL checks the fencing examples in the guide and in the example of a transaction
 // against a private PostgreSQL server.
 func TestPostgreSQL(t *testing.T) {
 	s := startPostgreSQL(t)
-	t.Run("program", s.runProgram)
-	t.Run("package comment", s.runPackageComment)
+	t.Run("example", s.runExample)
+	t.Run("guide", s.runGuide)
 	t.Run("two transactions", s.raceAtEachLevel)
 	t.Run("pause in a transaction", s.endIdleTransaction)
 	t.Run("goose", s.migrateByGoose)
 }
 
-func (s pgServer) runProgram(t *testing.T) {
-	p := guideProgram(t, billing)
-	p.source = strings.ReplaceAll(p.source, billing, s.database(t, "program"))
-	p.expectOutput(t, redistest.Start(t).Addr)
+// transactionExample is not run by the library's tests, because it needs PostgreSQL.
+const transactionExample = root + "example_transaction_test.go"
+
+func (s pgServer) runExample(t *testing.T) {
+	const sql, driver = "\t\"database/sql\"\n", "\t_ \"github.com/jackc/pgx/v5/stdlib\"\n"
+	source := strings.NewReplacer(
+		"package warlock_test", "package main", "Example_fencedTransaction", "main",
+		sql, driver+"\n"+sql, "host=localhost dbname=billing", s.database(t, "example"),
+	).Replace(longTTL.Replace(read(t, transactionExample)))
+	output := "current holder: <nil>\ncurrent holder: <nil>\nearlier holder: stale fencing token"
+	program{source, output}.expectOutput(t, redistest.Start(t).Addr)
 }
 
 const early, late = 1 << 52, 1<<52 + 1 // tokens
 
-// runPackageComment runs the SQL in the package comment, and checks that stale
-// writes and a NULL fence are rejected.
-func (s pgServer) runPackageComment(t *testing.T) {
-	comment := regexp.MustCompile(`(?m)^// ?`).ReplaceAllString(read(t, root+"doc.go"), "")
-	conn := connect(t, s.database(t, "comment"))
-	execute(t, conn, find(t, comment, `(?s)(CREATE TABLE .*?\n\t\))`))
-	execute(t, conn, find(t, comment, `(?m)(INSERT INTO .*)$`))
-	update := find(t, comment, `"(UPDATE [^"]*)"`)
+// runGuide runs the SQL in the guide, and checks that stale writes and a NULL fence are rejected.
+func (s pgServer) runGuide(t *testing.T) {
+	guide, conn := read(t, docs+"guide.md"), connect(t, s.database(t, "guide"))
+	execute(t, conn, "CREATE TABLE invoice AS SELECT 42 AS id, 0 AS total")
+	execute(t, conn, find(t, guide, `(?m)^(ALTER TABLE .*)$`))
+	update := find(t, guide, `"(UPDATE [^"]*)"`)
 	for _, write := range []struct{ fence, rows int64 }{
 		{early, 1}, {late, 1}, {late, 1}, {early, 0},
 	} {
@@ -61,11 +65,11 @@ func (s pgServer) runPackageComment(t *testing.T) {
 	}
 }
 
-// guideDatabase creates a database with the guide's tables. It also returns the
+// exampleDatabase creates a database with the example's tables. It also returns the
 // statement that checks the fencing token.
-func (s pgServer) guideDatabase(t *testing.T, name string) (address, checkFence string) {
+func (s pgServer) exampleDatabase(t *testing.T, name string) (address, checkFence string) {
 	t.Helper()
-	source := guideProgram(t, billing).source
+	source := read(t, transactionExample)
 	address = s.database(t, name)
 	execute(t, connect(t, address), find(t, source, "const tables = `([^`]*)`"))
 	return address, find(t, source, "const checkFence = `([^`]*)`")
@@ -75,7 +79,7 @@ func (s pgServer) guideDatabase(t *testing.T, name string) (address, checkFence 
 // second blocks on the guard row until the first commits.
 func (s pgServer) raceAtEachLevel(t *testing.T) {
 	const retry = "40001" // SQLSTATE of a serialization failure
-	address, checkFence := s.guideDatabase(t, "race")
+	address, checkFence := s.exampleDatabase(t, "race")
 	for level, want := range map[pgx.TxIsoLevel]string{
 		pgx.ReadCommitted: "", pgx.RepeatableRead: retry, pgx.Serializable: retry,
 	} {
@@ -129,11 +133,11 @@ func waitForWaiter(t *testing.T, address string) {
 	}, "a transaction waits")
 }
 
-// endIdleTransaction checks that the guide's idle timeout, shortened here, aborts
+// endIdleTransaction checks that the example's idle timeout, shortened here, aborts
 // the transaction of a paused holder.
 func (s pgServer) endIdleTransaction(t *testing.T) {
-	address, checkFence := s.guideDatabase(t, "pause")
-	setting := find(t, guideProgram(t, billing).source, ` (idle_in_transaction_session_timeout)=`)
+	address, checkFence := s.exampleDatabase(t, "pause")
+	setting := find(t, read(t, transactionExample), ` (idle_in_transaction_session_timeout)=`)
 	paused := connect(t, address)
 	execute(t, paused, "BEGIN")
 	execute(t, paused, checkFence, "lock:invoice:42", early)

@@ -12,13 +12,13 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests check what the guide says about its scripts, on a real server. TestGuidePrograms
-// runs the programs around them.
+// These tests check what the examples say about their scripts, on a real server.
 
-// accepts runs a script of the guide and reports whether it wrote.
+// accepts runs a script of an example and reports whether it wrote.
 func accepts(t *testing.T, s *redistest.Server, script string, keys []string, args ...any) bool {
 	t.Helper()
-	source := find(t, read(t, docs+"guide.md"), "var "+script+" = redis.NewScript\\(`([^`]*)`")
+	examples := read(t, root+"example_owner_test.go") + read(t, root+"example_token_test.go")
+	source := find(t, examples, "var "+script+" = redis.NewScript\\(`([^`]*)`")
 	ok, err := s.Admin.Eval(t.Context(), source, keys, args...).Bool()
 	fatalIf(t, err)
 	return ok

@@ -165,7 +165,7 @@ func checkIdle(h *History) []Violation {
 }
 
 // bootstrapWait is how long the first calls on a quorum wait for an unresponsive
-// server, which would otherwise start in quarantine. docs/quorums.md states it.
+// server, which would otherwise start in quarantine. docs/design.md states it.
 const bootstrapWait = 1500 * time.Millisecond
 
 // bootstrapEnd returns when the wait ends for o, a call on a new quorum. A request times out after

@@ -142,7 +142,7 @@ type LostVote struct {
 }
 
 // lostItsMajority reports whether o found its lease gone because it was on a bare majority,
-// of which one server lost its data: see the limits in docs/quorums.md. That
+// of which one server lost its data: see the limits in docs/guarantees.md. That
 // excuses the end of the lease, but no second holder before o knew of it.
 func (h *History) lostItsMajority(o *Op) bool {
 	return o.Taken && slices.ContainsFunc(h.LostVotes, func(loss LostVote) bool {

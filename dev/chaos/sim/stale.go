@@ -201,7 +201,7 @@ func releaseDue(h *checker.History, o *checker.Op) checker.Instant {
 }
 
 // couldRelease returns from when on o's release had a connection. Requests that hang can
-// occupy the whole pool until their read timeout: see Connections in docs/operations.md.
+// occupy the whole pool until their read timeout: see "Choose a TTL" in docs/operations.md.
 func (w *world) couldRelease(h *checker.History, o *checker.Op) checker.Instant {
 	due := releaseDue(h, o)
 	from := due
