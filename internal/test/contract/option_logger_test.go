@@ -75,6 +75,27 @@ func TestLongWaitIsLogged(t *testing.T) {
 	}
 }
 
+// A holder that has unlocked is not stuck, even if its release hangs.
+func TestHolderThatUnlockedIsNotBlamed(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 10 * time.Second
+		log := new(redistest.Log)
+		client := s.Client(func(o *redis.Options) { o.ReadTimeout = time.Hour })
+		m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithLogger(log.Logger()))
+		m.Lock()
+		locked := goCall(t.Context(), m.LockContext)
+		time.Sleep(ttl * 3 / 4)
+		s.Pause()
+		m.Unlock()
+		time.Sleep(3 * ttl)
+		if log.Count("for the same holder") > 0 {
+			t.Errorf("the log blames the holder:\n%s", log)
+		}
+		s.Resume()
+		succeedsBy(t, ttl, locked)
+	})
+}
+
 // A standby waits for its leader for as long as that lives, which is no reason to warn.
 func TestStandbyDoesNotWarn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
