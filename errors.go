@@ -15,8 +15,9 @@ import (
 // Errors to test for with [errors.Is]. The errors that this package returns add
 // details such as the key, and wrap any context or go-redis error.
 var (
-	// ErrNotAcquired means that the lock was busy until the call's deadline or limit.
-	// If the call found a holder, the error also wraps a [BusyError].
+	// ErrNotAcquired means that the lock was busy: in [TryAcquire], or until a wait's
+	// deadline or limit. If the call found a holder, the error also wraps a
+	// [BusyError].
 	ErrNotAcquired = lock.ErrNotAcquired
 
 	// ErrUnavailable means that Redis failed with a transient error or did not reply,

@@ -42,9 +42,8 @@ const (
 // real time each. To test code that locks and sleeps in a loop, use [Bubble],
 // which waits for all goroutines.
 //
-// Each renewal is a real request of about 0.4 ms, so advancing a day with a 10 s
-// TTL takes about 10 s (go test -bench AnHour -benchtime 24x, on 2 AMD EPYC cores);
-// use a longer TTL to go further. While Redis is down, a waiter's retries cost
+// Each renewal is a real request, so advancing a day with a 10 s TTL takes about
+// 10 s; use a longer TTL to go further. While Redis is down, a waiter's retries cost
 // about 4 s per simulated minute. If no lock is held or awaited, the cost does not
 // depend on d. If a hook blocks a request, Advance stops waiting for it after one
 // second of real time.

@@ -62,14 +62,20 @@ func TestRecipeForCron(t *testing.T) {
 	}
 }
 
+// The job hangs in a step with a process group of its own, which timeout(1) alone would miss.
 func TestRecipeForAJobThatHangs(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	text, dir := recipe(t, s, "A job that may hang", "backup", "sleep 1000")
-	cmd := exec.Command("/bin/sh", "-ec", strings.Replace(text, "30s 10m", "10m 0.1s", 1))
+	text, dir := recipe(t, s, "A job that may hang", "backup",
+		"timeout 1000 sh -c 'echo hanging; exec sleep 1000'; echo done")
+	cmd := exec.Command("/bin/sh", "-ec", strings.Replace(text, "timeout --kill-after 30s",
+		"exec timeout --kill-after 10m", 1))
 	cmd.Dir = dir
 	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
-	child.Start(t, cmd).WantExit(124)
+	p := child.Start(t, cmd)
+	p.Await("hanging\n")
+	p.Signal(syscall.SIGALRM) // tells timeout(1) that the time is up
+	p.WantExit(124)
 	if holders := inspect(t, s, "lock:backup").Holders; len(holders) > 0 {
 		t.Errorf("the lock is still held by %v", holders)
 	}

@@ -55,7 +55,7 @@ func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 	})
 	var busy *warlock.BusyError
 	switch {
-	case paid: // even with ErrLeaseLost, which warlock logs
+	case paid: // even with ErrLeaseLost, which the metrics count
 		fmt.Fprintln(w, "paid")
 	case errors.Is(err, warlock.ErrLeaseLost): // it may have been made, so invite no retry
 		http.Error(w, "the payment was interrupted: check the invoice", http.StatusInternalServerError)
