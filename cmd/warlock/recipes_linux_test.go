@@ -67,18 +67,16 @@ func TestRecipeForAJobThatHangs(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	text, dir := recipe(t, s, "A job that may hang", "backup",
-		"timeout 1000 sh -c 'echo hanging; exec sleep 1000'; echo done")
+		"timeout 1000 "+parentAndChild+"; echo done")
 	cmd := exec.Command("/bin/sh", "-ec", strings.Replace(text, "timeout --kill-after 30s",
 		"exec timeout --kill-after 10m", 1))
 	cmd.Dir = dir
 	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
 	p := child.Start(t, cmd)
-	p.Await("hanging\n")
+	_, step := pids(t, p)
 	p.Signal(syscall.SIGALRM) // tells timeout(1) that the time is up
 	p.WantExit(124)
-	if holders := inspect(t, s, "lock:backup").Holders; len(holders) > 0 {
-		t.Errorf("the lock is still held by %v", holders)
-	}
+	waitGone(t, step)
 }
 
 func TestRecipeForCI(t *testing.T) {

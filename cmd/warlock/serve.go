@@ -44,7 +44,7 @@ Pass the host name that you type in the browser to --host. To prevent DNS
 rebinding, other names are refused, except localhost and that of --listen.
 
 HTTPS needs a reverse proxy. It must pass on the Host header, set
-X-Forwarded-Proto, and allow over 10 s between reads. It may serve the pages under
+X-Forwarded-Proto, and allow 30 s between reads. It may serve the pages under
 a path, which it must strip. Set a token then too, though serve does not insist.
 
 The search matches a lock's key, holder or mode, or a pattern for the whole key.
