@@ -26,12 +26,7 @@ type serveCommand struct {
 	allowBreak bool
 }
 
-func newServe(s *settings) *cobra.Command {
-	c := &serveCommand{settings: s}
-	cmd := &cobra.Command{
-		Use:   "serve [PATTERN]",
-		Short: "Show a live view of the busiest locks in a browser",
-		Long: `serve runs a web server with a live list of the locks that have holders or
+const serveLong = `serve runs a web server with a live list of the locks that have holders or
 waiters. PATTERN is a Redis glob pattern for keys, such as "lock:invoice:*".
 Other keys can be neither viewed nor broken.
 
@@ -49,7 +44,14 @@ a path, which it must strip. Set a token then too, though serve does not insist.
 
 The search matches a lock's key, holder or mode, or a pattern for the whole key.
 It also finds waiters and other holders by the start of their name or ID. A
-value is shown or logged only if it has the form of warlock's IDs.`,
+value is shown or logged only if it has the form of warlock's IDs.`
+
+func newServe(s *settings) *cobra.Command {
+	c := &serveCommand{settings: s}
+	cmd := &cobra.Command{
+		Use:   "serve [PATTERN]",
+		Short: "Show a live view of the busiest locks in a browser",
+		Long:  serveLong,
 		Example: `  warlock serve
   warlock serve 'lock:invoice:*' --allow-break
   warlock serve --listen :7379 --host locks.example.com --token-file /etc/warlock/token`,

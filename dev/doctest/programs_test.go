@@ -50,7 +50,8 @@ func TestSnippetsCompile(t *testing.T) {
 			t.Errorf("%s has no Go snippets", page)
 		}
 		for _, code := range snippets {
-			if formatted, err := format.Source([]byte(code)); err != nil || string(formatted) != code {
+			formatted, err := format.Source([]byte(code))
+			if err != nil || string(formatted) != code {
 				t.Errorf("not formatted with gofmt (%v):\n%s", err, code)
 			}
 			functions += "func _() error {\n" + code
