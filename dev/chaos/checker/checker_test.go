@@ -210,6 +210,16 @@ var basicCases = map[string]testCase{
 		h.holds(0, 0, 1, 60, 10).Read = true
 		h.holds(1, 5, 6, 70, 20)
 	}, []string{"model", "overlap"}},
+	"a renewal that succeeds after the lease could expire": {func(h *builder) {
+		h.request(h.holds(0, 0, 1, 0, 10), Renew, 500, Yes).Replied = at(1400)
+		h.holds(1, 1100, 1101, 1200, 20)
+		h.fault(DelaysMessages, everywhere, AllKeys, 0, 1400)
+	}, nil},
+	"a second holder, after a renewal that was late but in time": {func(h *builder) {
+		h.request(h.holds(0, 0, 1, 0, 10), Renew, 500, Yes).Replied = at(900)
+		h.holds(1, 1100, 1101, 1200, 20)
+		h.fault(DelaysMessages, everywhere, AllKeys, 0, 1400)
+	}, []string{"model"}},
 	"a lease that expired": {func(h *builder) {
 		o := h.holds(0, 0, 1, 0, 10)
 		h.checksLease(o, 1, 900)

@@ -232,8 +232,8 @@ func (h *History) callsOf(
 	lossAt := h.dataLossAt(o)
 	lock := &call{
 		Op: o, called: max(o.Called, o.Granted.Add(-within)),
-		joined: h.joined(o), split: h.splitBrain(o), ends: min(h.expiry(o), lossAt),
-		refuses: r.writers[o],
+		joined: h.joined(o), split: h.splitBrain(o), refuses: r.writers[o],
+		ends: min(h.expiry(o), h.mayLapseAt(o), lossAt),
 	}
 	lock.late = lock.split || h.inheritedLost(o)
 	// A reader that lost its lease may unlock for another: RUnlock cannot

@@ -107,6 +107,26 @@ func (h *History) findLeases() {
 	}
 }
 
+// mayLapseAt returns the earliest time at which o's lease may have expired for a while, or never.
+// A renewal whose reply comes after that does not disprove it, because a late or repeated
+// acquisition may have given the key to the same ID again.
+func (h *History) mayLapseAt(o *Op) Instant {
+	until, doubted := h.newPerServer(), false
+	for _, q := range h.Requests { // in send order
+		switch {
+		case q.ID != o.ID || !h.keepsAlive(q):
+		case q.Script == Renew && q.Replied > max(until[q.Server], o.Granted):
+			doubted = true
+		default:
+			until[q.Server] = max(until[q.Server], q.Sent.Add(h.ttlOf(q)))
+		}
+	}
+	if !doubted {
+		return never
+	}
+	return h.atLeast(until).Add(-time.Millisecond)
+}
+
 // roundStarts returns, by ID, the time by which each of its rounds on a quorum had started:
 // when the first request of that round or of a later one was sent. Round 1 is at index 0.
 func (h *History) roundStarts() map[string][]Instant {

@@ -90,4 +90,5 @@ var checkerLimits = []uint64{
 	3745640131,  // a reader shares a position whose first request got no reply
 	3112815819,  // a waiter misses one server's hand-off, on a subscription that died unnoticed
 	3094129517,  // a first request on a new quorum times out while it waits for a frozen server
+	11543902784, // a late request re-creates an expired lease, and then a late Extend succeeds
 }
