@@ -24,7 +24,7 @@ const unlimited = 1_000_000
 
 // limit returns how many new requests p admits at once.
 func limit(p *Pace, l Load, timeLeft time.Duration, share Share) int {
-	for l.Requests < unlimited && p.Admits(&l, 0, timeLeft, share) {
+	for l.Requests < unlimited && p.Admits(&l, timeLeft, share) {
 		l.Requests++
 	}
 	return l.Requests
@@ -56,6 +56,23 @@ func TestPromptServerHasNoLimit(t *testing.T) {
 	}
 	if got := limit(p, Load{Now: now, Oldest: 400 * ms}, time.Second, Call); got != 68 {
 		t.Errorf("while a reply is late, the limit is %d, want 68", got)
+	}
+}
+
+// The requests of a backlog may all give up and be made again. That must not lift the limit.
+func TestBacklogIsRemembered(t *testing.T) {
+	p, now := busy(10 * ms)
+	p.OnWait(now.Add(-400*ms), now)
+	if got := limit(p, Load{Now: now}, time.Second, Call); got != unlimited {
+		t.Errorf("after a short wait, the limit is %d", got)
+	}
+	p.OnWait(now.Add(-5*time.Second), now)
+	for after, want := range map[time.Duration]int{
+		0: 101, 2 * time.Second: 14, 3 * time.Second: unlimited,
+	} {
+		if got := limit(p, Load{Now: now.Add(after)}, time.Minute, Call); got != want {
+			t.Errorf("%v after a backlog, the limit is %d, want %d", after, got, want)
+		}
 	}
 }
 
