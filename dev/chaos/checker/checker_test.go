@@ -220,6 +220,16 @@ var basicCases = map[string]testCase{
 		h.holds(1, 1100, 1101, 1200, 20)
 		h.fault(DelaysMessages, everywhere, AllKeys, 0, 1400)
 	}, []string{"model"}},
+	"a second holder before the expiry, with a renewal that was too late": {func(h *builder) {
+		h.request(h.holds(0, 0, 1, 0, 10), Renew, 500, Yes).Replied = at(1400)
+		h.holds(1, 900, 901, 950, 20)
+		h.fault(DelaysMessages, everywhere, AllKeys, 0, 1400)
+	}, []string{"model"}},
+	"a renewal that is sent and succeeds during the next hold": {func(h *builder) {
+		h.request(h.holds(0, 0, 1, 0, 10), Renew, 1150, Yes)
+		h.holds(1, 1100, 1101, 1200, 20)
+		h.fault(DelaysMessages, everywhere, AllKeys, 0, 1400)
+	}, []string{"model"}},
 	"a lease that expired": {func(h *builder) {
 		o := h.holds(0, 0, 1, 0, 10)
 		h.checksLease(o, 1, 900)

@@ -108,14 +108,14 @@ func (h *History) findLeases() {
 }
 
 // mayLapseAt returns the earliest time at which o's lease may have expired for a while, or never.
-// A renewal whose reply comes after that does not disprove it, because a late or repeated
-// acquisition may have given the key to the same ID again.
+// A renewal that was in flight then does not disprove it, even if it has succeeded: a late or
+// repeated acquisition may have given the key to the same ID again.
 func (h *History) mayLapseAt(o *Op) Instant {
 	until, doubted := h.newPerServer(), false
 	for _, q := range h.Requests { // in send order
 		switch {
 		case q.ID != o.ID || !h.keepsAlive(q):
-		case q.Script == Renew && q.Replied > max(until[q.Server], o.Granted):
+		case q.Script == Renew && q.Sent < until[q.Server] && until[q.Server] < q.Replied:
 			doubted = true
 		default:
 			until[q.Server] = max(until[q.Server], q.Sent.Add(h.ttlOf(q)))
