@@ -62,7 +62,7 @@ func TestPromptServerHasNoLimit(t *testing.T) {
 // The requests of a backlog may all give up and be made again. That must not lift the limit.
 func TestBacklogIsRemembered(t *testing.T) {
 	p, now := busy(10 * ms)
-	p.OnWait(now.Add(-400*ms), now)
+	p.OnWait(now.Add(-900*ms), now)
 	if got := limit(p, Load{Now: now}, time.Second, Call); got != unlimited {
 		t.Errorf("after a short wait, the limit is %d", got)
 	}
