@@ -12,26 +12,18 @@ import (
 // A minimum hold must not depend on the unlock, which may never reach Redis. So no call returns
 // with the lock before its key lasts that long, and no release ends it early.
 //
-// Only a try on a single server asks for that expiry at once. The grant of a waiter may find it
-// dead, and a ballot may win only a minority, and neither must block the key for longer than a TTL.
-// So these are renewed before they are used. The lease still has the TTL, and is renewed as often.
+// A request for the lock asks only for the TTL, because nobody may be there to use its grant: the
+// caller may have given up or died, and a ballot may win only a minority. The grant is extended
+// once it has arrived, if a call still waits. The lease still has the TTL, and is renewed as often.
 
 // longestExpiry returns the expiry that the key has when a call returns with the lock.
 func (c *config) longestExpiry() time.Duration { return max(c.ttl, c.MinHold) }
 
-// requestTTL returns the expiry that a request of p asks for.
-func (c *config) requestTTL(p *pendingAcquire) time.Duration {
-	if p.queued || c.group.onQuorum() {
-		return c.ttl
-	}
-	return c.longestExpiry()
-}
+// extendsGrants reports whether the minimum hold is longer than a grant lasts.
+func (c *config) extendsGrants() bool { return c.MinHold > c.ttl }
 
-// coverMinHold extends the lease that r has just given or renewed, if the minimum hold is longer.
+// coverMinHold extends the key of r to the minimum hold.
 func (l *Lock) coverMinHold(ctx context.Context, r protocol.Renewal) error {
-	if r.TTL >= l.cfg.MinHold {
-		return nil
-	}
 	r.TTL = l.cfg.MinHold
 	_, err := l.backend.Renew(ctx, r)
 	return err
@@ -40,10 +32,14 @@ func (l *Lock) coverMinHold(ctx context.Context, r protocol.Renewal) error {
 // settleGrant is settle for a grant.
 func (x *exchange) settleGrant(ctx context.Context) (final bool) {
 	l, p, reply := x.lock, x.pending, &x.outcome.reply
-	if reply.NotDurable != nil {
+	if reply.NotDurable != nil || !l.cfg.extendsGrants() {
 		return true
 	}
-	r := protocol.Renewal{ID: x.request.ID, Mode: x.request.Mode, TTL: x.request.TTL}
+	if p.status.Unwanted.Load() { // a call that arrives meanwhile must not get it unextended
+		x.outcome.err = errCutShort
+		return true
+	}
+	r := protocol.Renewal{ID: x.request.ID, Mode: x.request.Mode}
 	_, r.Token = tokenRange(reply.Token, reply.Floor, x.request.Reserve)
 	switch err := l.coverMinHold(ctx, r); {
 	case errors.Is(err, protocol.ErrNotHeld): // perhaps released by ID, and then useless for good
@@ -60,11 +56,21 @@ func (x *exchange) settleGrant(ctx context.Context) (final bool) {
 	return true
 }
 
-// minHoldLeft returns for how much longer MinHold keeps g's key locked. g must have no holders.
+// SetMinHoldEnd makes the release of a hold leave its key locked until end. held is the context of
+// a hold from Acquire, which must be neither a permit nor released yet.
+//
+// It serves the command, whose minimum hold starts only once it has all its keys. So that extends
+// them itself, and does not set MinHold.
+func SetMinHoldEnd(held context.Context, end time.Time) {
+	h := sectionOf(held).holds[0]
+	h.pin()
+	h.grant.lock.locked(func() { h.grant.minHoldEnd = &end })
+}
+
+// minHoldLeft returns for how much longer g's key must stay locked. g must have no holders.
 func (g *grant) minHoldLeft() time.Duration {
-	cfg := g.lock.cfg
-	if cfg.MinHold == 0 || g.uses <= 0 {
+	if g.minHoldEnd == nil || g.uses <= 0 {
 		return 0
 	}
-	return cfg.clock.Until(g.lastUse.Add(cfg.MinHold))
+	return g.lock.cfg.clock.Until(*g.minHoldEnd)
 }

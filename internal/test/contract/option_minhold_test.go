@@ -2,9 +2,14 @@ package contract_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
@@ -149,6 +154,63 @@ func TestMinHoldSkipsADeadWaiter(t *testing.T) {
 		link.Thaw()
 		waiter.Succeeds()
 		m.Unlock()
+	})
+}
+
+// Redis stalls until a try has failed, and then grants the lock. Nobody has used that grant, so it
+// lasts only for the TTL, whether or not the process is still there to release it.
+func TestMinHoldSkipsAFailedTry(t *testing.T) {
+	const ttl = 10 * time.Second
+	for _, exits := range []bool{true, false} {
+		writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			cacheScripts(t, s)
+			client := s.Client()
+			learnPrefix(t, client)
+			f := newLocker(client, ttl, warlock.WithMinHold(time.Hour))
+			var extended atomic.Bool
+			client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
+				if redistest.IsRenewal(script) {
+					extended.Store(true)
+				}
+			}))
+			s.Link.Freeze()
+			if locked, err := f.TryLockContext(deadlineIn(t, time.Second)); locked || err == nil {
+				t.Fatalf("the try returns %v, %v", locked, err)
+			}
+			if exits {
+				_ = client.Close()
+			}
+			s.Link.Thaw()
+			s.WaitIdle()
+			if left := s.TTL(locktest.Key); exits && left != ttl || !exits && left > 0 {
+				t.Errorf("exits: %v; the key lasts %v", exits, left)
+			}
+			if extended.Load() {
+				t.Error("a grant that nobody waited for was extended")
+			}
+		})
+	}
+}
+
+// A try fails if Redis does not confirm the extension. Its process then ends the hold.
+func TestUnconfirmedMinHoldIsReleased(t *testing.T) {
+	writerAndReader(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		client := s.Client()
+		freeze := sync.OnceFunc(s.Link.Freeze)
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
+			if redistest.IsRenewal(script) {
+				freeze()
+			}
+		}))
+		cacheScripts(t, s)
+		f := newLocker(client, 10*time.Second, warlock.WithMinHold(time.Hour))
+		locked, err := f.TryLockContext(deadlineIn(t, time.Second))
+		if locked || !errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatalf("the try returns %v, %v", locked, err)
+		}
+		time.Sleep(time.Minute)
+		s.Link.Thaw()
+		redistest.Within(t, 3*time.Second, keyIsGone(s), "the key is released")
 	})
 }
 

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -101,5 +103,28 @@ func TestASecondCanceledCallLeavesNoVotes(t *testing.T) {
 			s.wantHolder(t, "")
 			time.Sleep(time.Second)
 		}
+	})
+}
+
+// A ballot that wins after its call has left is not extended to the minimum hold.
+func TestMinHoldSkipsACanceledCall(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.distantProcess()
+		m := p.mutex(warlock.WithMinHold(time.Minute))
+		warmUp(t, m)
+		time.Sleep(time.Minute)
+		for server := range s {
+			p.intercept(server, func(cmd redis.Cmder) bool {
+				if redistest.IsRenewal(cmd) {
+					t.Error("a grant that nobody waited for was extended")
+				}
+				return true
+			})
+		}
+		if locked, _ := m.TryLockContext(cancelAfter(t, 15*ms)); locked {
+			t.Fatal("the try succeeds")
+		}
+		time.Sleep(time.Second) // it has waited only for a majority's release
+		s.wantHolder(t, "")
 	})
 }
