@@ -81,7 +81,7 @@ func (c *call) runJob(command job.Command, l job.Lease, _ chan os.Signal) (job.O
 	case outcome := <-c.finish:
 		return outcome, nil
 	case <-l.Lost:
-		return job.Outcome{Status: 143, LeaseEnded: true, TermRequested: true}, nil
+		return job.Outcome{Status: 143, LeaseEnded: true}, nil
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 const (
 	waiterNote = "\nA waiter is usually a process: all goroutines of one Mutex count as one.\n"
 	redisLine  = "\nRedis: redis://…/0\n"
+	longLease  = "\nA lease this long may be a minimum hold…\n…end it with warlock break.\n"
 )
 
 func TestListAndShow(t *testing.T) {
@@ -34,7 +35,7 @@ func TestListAndShow(t *testing.T) {
 		begin(t, s, "show invoice:42").wait(0).prints("" +
 			"invoice:42: held, fencing tokens issued up to 9466848…\n\n" +
 			"HOLDER      LEASE       ID\n" +
-			"web-3/4711  9 min 58 s  …/web-3/4711\n\n" +
+			"web-3/4711  9 min 58 s  …/web-3/4711\n" + longLease + "\n" +
 			"WAITER   FOR    MODE   ID\n" +
 			"web-4/1  2.0 s  write  …/web-4/1\n" + waiterNote + redisLine)
 		const invoice = `{"key":"invoice:42","mode":"write",` +
@@ -56,7 +57,8 @@ func TestLongHolderIsShortenedOnlyInTheList(t *testing.T) {
 			t.Error("the list has the whole name")
 		}
 		begin(t, s, "ls --json").wait(0).prints(`…"owner":"` + name + `"…` + "\n")
-		begin(t, s, "show", key).wait(0).prints("k…\n\nHOLDER…\n" + name + "…\n" + redisLine)
+		begin(t, s, "show", key).wait(0).prints("k…\n\nHOLDER…\n" + name + "…\n" +
+			longLease + redisLine)
 	})
 }
 
@@ -89,7 +91,7 @@ func TestShowForeignKeys(t *testing.T) {
 		hold(t, s, key, "o")
 		begin(t, s, "ls").wait(0).prints("KEY…\n" + quoted + "  write…\n")
 		begin(t, s, "show", key).wait(0).prints(
-			quoted + ": held…\n\nHOLDER…\no…\n" + redisLine)
+			quoted + ": held…\n\nHOLDER…\no…\n" + longLease + redisLine)
 
 		// JSON cannot represent all bytes, so they are repeated in hexadecimal.
 		s.Do("SET", "k\xff", "i\xfe")
@@ -141,7 +143,8 @@ func TestRunningReaderIsNamedFirst(t *testing.T) {
 		warlock.NewRWMutex(s.Client(), "k", longTTL, warlock.WithOwner("web")).RLock()
 		begin(t, s, "ls").wait(0).prints("KEY…\nk    read  web and 1 more  10 min 0 s  0\n")
 		begin(t, s, "show k").wait(0).prints("k: held by readers…\n\nHOLDER…\n" +
-			"web  …10 min 0 s…\ncron (finished)  ends in 50 min 0 s…\n" + redisLine)
+			"web  …10 min 0 s…\ncron (finished)  ends in 50 min 0 s…\n" +
+			longLease + redisLine)
 		begin(t, s, "break k").wait(exitUsage).reports("…held by web, …--yes to break it")
 	})
 }

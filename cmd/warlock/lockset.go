@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -25,6 +26,9 @@ type lockSet struct {
 	opts   []warlock.Option
 	held   map[string]*warlock.Lock
 	outer  outerIDs
+
+	minHold    time.Duration
+	minHoldEnd time.Time // zero until the minimum hold has begun
 
 	lost    context.Context // canceled, with the cause, when a lease in held is lost
 	setLost context.CancelCauseFunc
@@ -52,7 +56,7 @@ func (r *runner) newLockSet(
 	}
 	s = &lockSet{
 		client: client, keys: unique(keys), max: r.max, ttl: r.ttl, opts: r.options(cmd),
-		held: make(map[string]*warlock.Lock), outer: r.outerIDs(),
+		held: make(map[string]*warlock.Lock), outer: r.outerIDs(), minHold: r.minHold,
 	}
 	if len(s.outer) > 0 {
 		observer := nestingObserver{s.outer, client, cmd.ErrOrStderr()}
@@ -62,12 +66,24 @@ func (r *runner) newLockSet(
 	return s, nil
 }
 
-// lock acquires all keys, waiting at most wait in total, or forever if wait is 0.
-// Every run locks in sorted order, which prevents deadlock.
-func (s *lockSet) lock(ctx context.Context, wait time.Duration, try bool) (err error) {
+// lock acquires all keys, waiting at most wait in total, or forever if wait is 0. It then
+// begins the minimum hold.
+func (s *lockSet) lock(ctx context.Context, wait time.Duration, try bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.lost, cancel)() // give up if a lock acquired earlier is lost
+	err := s.acquireAll(ctx, wait, try)
+	if err == nil && s.minHold > 0 {
+		err = s.beginMinHold(ctx)
+	}
+	if err != nil && s.lost.Err() != nil {
+		return fmt.Errorf("%w; the command was not started", context.Cause(s.lost))
+	}
+	return err
+}
+
+// acquireAll locks in sorted order. Every run does, which prevents deadlock.
+func (s *lockSet) acquireAll(ctx context.Context, wait time.Duration, try bool) (err error) {
 	began, left := time.Now(), wait
 	for _, key := range slices.Sorted(slices.Values(s.keys)) {
 		var l *warlock.Lock
@@ -76,9 +92,7 @@ func (s *lockSet) lock(ctx context.Context, wait time.Duration, try bool) (err e
 		} else {
 			l, err = s.acquireOne(ctx, key, left)
 		}
-		if err != nil && s.lost.Err() != nil {
-			return fmt.Errorf("%w; the command was not started", context.Cause(s.lost))
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		s.add(key, l)
@@ -97,21 +111,31 @@ func (s *lockSet) acquireOne(
 	if wait > 0 {
 		opts = append(opts, warlock.WithMaxWait(wait))
 	}
-	return warlock.Acquire(ctx, s.client, key, s.ttl, opts...)
+	l, err := warlock.Acquire(ctx, s.client, key, s.ttl, opts...)
+	if h, ok := s.holderIn(err); ok {
+		err = fmt.Errorf("%w%s", err, minHoldHint(h, s.ttl))
+	}
+	return l, err
 }
 
 // tryOne makes one attempt. Its error describes the holder as the other commands do.
 func (s *lockSet) tryOne(ctx context.Context, key string) (*warlock.Lock, error) {
 	l, err := warlock.TryAcquire(ctx, s.client, key, s.ttl, s.opts...)
-	var busy warlock.BusyError
-	if s.max == 0 && errors.As(err, &busy) && errors.Is(err, warlock.ErrNotAcquired) {
-		h := warlock.Holder{ID: busy.Holder, Owner: busy.Owner, Remaining: busy.Remaining}
-		err = fmt.Errorf("%w (lock %q): held by %s", warlock.ErrNotAcquired, key, holderText(h))
+	if h, ok := s.holderIn(err); ok {
+		err = fmt.Errorf("%w (lock %q): held by %s%s",
+			warlock.ErrNotAcquired, key, holderText(h), minHoldHint(h, s.ttl))
 	}
 	if errors.Is(err, warlock.ErrNotAcquired) && s.outer.holdsKey(ctx, s.client, key) {
 		err = fmt.Errorf("%w; %w", err, errNested)
 	}
 	return l, err
+}
+
+// holderIn returns the holder if err says that a lock is busy. A semaphore has no single holder.
+func (s *lockSet) holderIn(err error) (h warlock.Holder, ok bool) {
+	busy, ok := errors.AsType[warlock.BusyError](err)
+	h = warlock.Holder{ID: busy.Holder, Owner: busy.Owner, Remaining: busy.Remaining}
+	return h, ok && s.max == 0 && errors.Is(err, warlock.ErrNotAcquired)
 }
 
 // add records that key is held, and watches its lease.
@@ -140,42 +164,58 @@ func (s *lockSet) lease() job.Lease {
 	}
 }
 
-// unlock releases all held locks. lost is non-nil if a lease had been lost, and
-// err if Redis did not confirm a release.
+// unlock releases all held locks at once, and waits at most a second for Redis. lost is non-nil if
+// a lease had been lost, and err if Redis did not confirm a release.
 func (s *lockSet) unlock() (lost, err error) {
-	for key, l := range s.held {
-		e := l.Release(context.Background())
+	done, cancel := context.WithCancel(context.Background())
+	cancel() // Release waits for a second after its context has ended
+	var unconfirmed []string
+	for i, e := range s.each(func(_ string, l *warlock.Lock) error { return l.Release(done) }) {
 		if errors.Is(e, warlock.ErrLeaseLost) {
 			lost = e
 		} else if e != nil {
+			unconfirmed = append(unconfirmed, s.keys[i])
 			err = e
 		}
-		delete(s.held, key)
+	}
+	if err != nil {
+		err = s.unconfirmedError(unconfirmed, err)
 	}
 	return lost, err
 }
 
-// unlockNow is like unlock, but skips the minimum hold. Lock.Release always
-// honors it, so unlockNow releases by ID and drops the Lock, whose renewals end
-// with the process. If Redis fails, the minimum hold remains.
-func (s *lockSet) unlockNow() (lost, err error) {
-	for key, l := range s.held {
-		if l.Context().Err() != nil {
-			lost = context.Cause(l.Context())
-		}
-		e := warlock.Release(context.Background(), s.client, key, l.ID())
-		if e != nil && !errors.Is(e, warlock.ErrNotHeld) {
-			err = e
-		}
-		delete(s.held, key)
+// unconfirmedError reports that the release of keys has failed, one of them with cause.
+func (s *lockSet) unconfirmedError(keys []string, cause error) error {
+	text := s.describe(keys) + ": Redis did not confirm the release"
+	if reply, ok := errors.AsType[redis.Error](cause); ok {
+		text += fmt.Sprintf(" (%v)", reply)
 	}
-	return lost, err
+	text += fmt.Sprint("; it will expire within ", s.ttl)
+	if !s.minHoldEnd.IsZero() && s.minHold > s.ttl {
+		text += ", or when its minimum hold ends"
+	}
+	return errors.New(text)
+}
+
+// each calls f for all held locks at once. It returns an error or nil for each of s.keys.
+func (s *lockSet) each(f func(key string, l *warlock.Lock) error) []error {
+	errs := make([]error, len(s.keys))
+	var calls sync.WaitGroup
+	for i, key := range s.keys {
+		if l := s.held[key]; l != nil {
+			calls.Go(func() { errs[i] = f(key, l) })
+		}
+	}
+	calls.Wait()
+	return errs
 }
 
 // names describes the keys for use in a message.
-func (s *lockSet) names() string {
-	names := make([]string, len(s.keys))
-	for i, key := range s.keys {
+func (s *lockSet) names() string { return s.describe(s.keys) }
+
+func (s *lockSet) describe(keys []string) string {
+	names := make([]string, len(keys))
+	for i, key := range keys {
 		names[i] = strconv.Quote(key)
 	}
 	what := "lock "

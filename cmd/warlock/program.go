@@ -30,11 +30,8 @@ func (r *runner) runProgram(
 	outcome, err := r.runJob(job.Command{
 		Path: path, Args: args, Env: append(os.Environ(), set.environment()...),
 		Files: [3]*os.File{os.Stdin, os.Stdout, os.Stderr}, Grace: r.killAfter,
-		SignalCommandOnly: r.commandOnly,
-		OnLeftovers: func(names string) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: holding %s until these processes exit: %s\n",
-				set.names(), names)
-		},
+		SignalCommandOnly: r.commandOnly, IgnoreLeftovers: r.releaseOnExit,
+		OnLeftovers: func(names string) { r.reportLeftovers(cmd, set, names) },
 	}, set.lease(), signals)
 	if err != nil {
 		return outcome, startError(args[0], path, err)
@@ -44,6 +41,15 @@ func (r *runner) runProgram(
 		fmt.Fprintf(cmd.ErrOrStderr(), "warlock: %s: %s\n", args[0], crlfCure)
 	}
 	return outcome, nil
+}
+
+// reportLeftovers says why set is still held although the command has exited.
+func (r *runner) reportLeftovers(cmd *cobra.Command, set *lockSet, names string) {
+	if !r.releaseOnExit {
+		names += "; if they are idle helpers, use --release-on-exit"
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "warlock: holding %s until these processes exit: %s\n",
+		set.names(), names)
 }
 
 // startError returns the exit for a command that cannot be started, with the status that a

@@ -62,21 +62,26 @@ func TestRecipeForCron(t *testing.T) {
 	}
 }
 
-// The job hangs in a step with a process group of its own, which timeout(1) alone would miss.
+// The job hangs in a step with a process group or a session of its own, which timeout(1) alone
+// would miss.
 func TestRecipeForAJobThatHangs(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	text, dir := recipe(t, s, "A job that may hang", "backup",
-		"timeout 1000 "+parentAndChild+"; echo done")
-	cmd := exec.Command("/bin/sh", "-ec", strings.Replace(text, "timeout --kill-after 30s",
-		"exec timeout --kill-after 10m", 1))
-	cmd.Dir = dir
-	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
-	p := child.Start(t, cmd)
-	_, step := pids(t, p)
-	p.Signal(syscall.SIGALRM) // tells timeout(1) that the time is up
-	p.WantExit(124)
-	waitGone(t, step)
+	for _, launcher := range []string{"timeout 1000", "setsid -w"} {
+		t.Run(launcher, func(t *testing.T) {
+			t.Parallel()
+			s := redistest.Start(t)
+			text, dir := recipe(t, s, "A job that may hang", "backup",
+				launcher+" "+parentAndChild+"; echo done")
+			cmd := exec.Command("/bin/sh", "-ec", strings.Replace(text, "timeout --kill-after 30s",
+				"exec timeout --kill-after 10m", 1))
+			cmd.Dir = dir
+			cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
+			p := child.Start(t, cmd)
+			_, step := pids(t, p)
+			p.Signal(syscall.SIGALRM) // tells timeout(1) that the time is up
+			p.WantExit(124)
+			waitGone(t, step)
+		})
+	}
 }
 
 func TestRecipeForCI(t *testing.T) {

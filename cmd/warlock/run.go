@@ -17,6 +17,8 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
+const defaultTTL = 10 * time.Second
+
 // A runner implements "warlock run".
 type runner struct {
 	*settings
@@ -31,7 +33,8 @@ type runner struct {
 	conflictCode uint8 // exit status if the lock is still busy when the wait ends
 	quiet        bool
 
-	commandOnly bool // forward signals to the command, not to its process group
+	commandOnly   bool // forward signals to the command, not to its process group
+	releaseOnExit bool // do not wait for the processes that the command leaves behind
 }
 
 func newRun(s *settings) *cobra.Command {
@@ -54,7 +57,7 @@ func newRun(s *settings) *cobra.Command {
 }
 
 func (r *runner) addFlags(f *pflag.FlagSet) {
-	durationVar(f, &r.ttl, "ttl", 10*time.Second,
+	durationVar(f, &r.ttl, "ttl", defaultTTL,
 		"how long the locks stay held if this machine crashes")
 	durationVar(f, &r.wait, "wait", 0,
 		"give up after this long; 0 is the same as --try (default: wait forever)")
@@ -66,11 +69,13 @@ func (r *runner) addFlags(f *pflag.FlagSet) {
 	durationVar(f, &r.killAfter, "kill-after", 10*time.Second,
 		"maximum time between TERM and KILL if a lock is lost")
 	durationVar(f, &r.minHold, "min-hold", 0,
-		"keep the locks until this long after acquiring them, even if the command fails")
+		"keep the locks until this long after the command starts, even if it fails")
 	f.StringVar(&r.owner, "owner", "",
 		"holder `NAME` shown to others, up to 255 bytes (default host/pid)")
 	f.BoolVar(&r.commandOnly, "signal-command-only", false,
 		"forward signals to the command only, not to its children")
+	f.BoolVar(&r.releaseOnExit, "release-on-exit", false,
+		"release the locks when the command exits, even if its children still run")
 	f.BoolVarP(&r.quiet, "quiet", "q", false, "do not report that a lock is busy")
 }
 
@@ -78,6 +83,7 @@ func (r *runner) addFlags(f *pflag.FlagSet) {
 var flockFlags = map[string]string{
 	"n": "--try", "nonblock": "--try",
 	"w": "--wait", "timeout": "--wait",
+	"o": "--release-on-exit", "close": "--release-on-exit",
 	"c": inShellForm, "command": inShellForm,
 }
 
@@ -98,8 +104,13 @@ exit status is the command's, or 128 + n if signal n killed it. A script without
 a #! line is run by /bin/sh.
 
 warlock neither waits for a daemon nor stops it. That is a process that has its
-own session, as from setsid(1), and whose parent has exited. On systems other
-than Linux, warlock sees only the command's process group.
+own session, as from setsid(1), and whose parent has exited. If that parent still
+ran when the job was signaled, the process stays part of the job. On systems
+other than Linux, warlock sees only the command's process group.
+
+Helpers such as ssh's ControlPersist and git's credential cache can keep the
+locks long after the command. With --release-on-exit, warlock leaves them
+running and does not wait, unless the job was asked to stop.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the holder's ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key. With --max, the
@@ -112,7 +123,8 @@ each run checks only its own limit. --max cannot be combined with --shared or
 --min-hold.
 
 With --min-hold, the locks stay held after a command that ends early, and also if
-warlock is killed. That does not apply if the command could not be started.
+warlock is killed. The hold starts once all keys are held, and does not apply if
+the command could not be started. "warlock break" ends it.
 
 TERM, INT, HUP, QUIT, USR1 and USR2 are forwarded to the command's process
 group, or only to the command with --signal-command-only. Even then, the whole
@@ -120,7 +132,9 @@ group gets signals from the terminal, when a lock is lost, and after the command
 has exited. A process in another group gets the first four once its parent and
 the command have exited. From then on, INT is forwarded as TERM, and such a
 signal turns status 0 into 128 + n. A signal that ends the wait for a lock can
-leave it held for one TTL or --min-hold. As PID 1, warlock reaps orphans.
+leave it held for one TTL. If a signal bypasses warlock, as Ctrl-C does, a
+process that got its own session in the last second can pass for a daemon. As
+PID 1, warlock reaps orphans.
 
 If Redis becomes unreachable, the command gets TERM and then KILL before the
 locks expire. If a lock is broken or deleted, warlock notices within a third of
@@ -152,11 +166,14 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	}
 	signals := r.catchSignals()
 	defer signal.Stop(signals)
-	outcome, err := r.acquire(cmd, set, signals)
-	if err == nil {
+	outcome := job.Outcome{NotStarted: true}
+	if err = r.acquire(cmd, set, signals); err == nil {
 		outcome, err = r.runProgram(cmd, set, command, signals)
 	}
-	lost, unlockErr := r.release(set, signals, outcome)
+	if !outcome.NotStarted {
+		set.keepMinHold()
+	}
+	lost, unlockErr := set.unlock()
 	if unlockErr != nil && lost == nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", oneLine(unlockErr))
 	}
@@ -252,9 +269,6 @@ func (r *runner) options(cmd *cobra.Command) []warlock.Option {
 	if r.max > 0 {
 		opts = append(opts, warlock.WithLimit(int(r.max)))
 	}
-	if r.minHold > 0 {
-		opts = append(opts, warlock.WithMinHold(r.minHold))
-	}
 	if r.owner != "" {
 		opts = append(opts, warlock.WithOwner(r.owner))
 	}
@@ -262,10 +276,8 @@ func (r *runner) options(cmd *cobra.Command) []warlock.Option {
 }
 
 // acquire locks every key in set, unless an error or a fatal signal comes first. The
-// caller must call release in any case; after a failure, with the returned outcome.
-func (r *runner) acquire(
-	cmd *cobra.Command, set *lockSet, signals chan os.Signal,
-) (job.Outcome, error) {
+// caller must unlock set in any case.
+func (r *runner) acquire(cmd *cobra.Command, set *lockSet, signals chan os.Signal) error {
 	defer r.reportOutages(cmd, set.client)()
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
@@ -274,13 +286,12 @@ func (r *runner) acquire(
 	for {
 		select {
 		case err := <-done:
-			return job.Outcome{NotStarted: true}, r.applyConflictFlags(exitFor(err))
+			return r.applyConflictFlags(exitFor(err))
 		case s := <-signals:
 			if job.IsFatal(s) {
 				cancel()
 				<-done
-				return job.Outcome{NotStarted: true, TermRequested: true},
-					&exit{status: exitSignal + int(s.(syscall.Signal))}
+				return &exit{status: exitSignal + int(s.(syscall.Signal))}
 			}
 		}
 	}
@@ -297,39 +308,4 @@ func (r *runner) applyConflictFlags(err error) error {
 		busy.err = e.err
 	}
 	return busy
-}
-
-// release unlocks set after the outcome o. Once a fatal signal has arrived, it
-// waits at most a second for Redis.
-func (r *runner) release(set *lockSet, signals chan os.Signal, o job.Outcome) (lost, err error) {
-	unlock, expiry := set.unlock, fmt.Sprint("within ", r.ttl)
-	if o.NotStarted && r.minHold > 0 {
-		unlock = set.unlockNow
-	}
-	if r.minHold > r.ttl {
-		expiry += ", or when its minimum hold ends"
-	}
-	type answer struct{ lost, err error }
-	done, names := make(chan answer, 1), set.names()
-	go func() {
-		lost, err := unlock()
-		done <- answer{lost, err}
-	}()
-	var timeout <-chan time.Time
-	if o.TermRequested {
-		timeout = time.After(time.Second)
-	}
-	for {
-		select {
-		case a := <-done:
-			return a.lost, a.err
-		case s := <-signals:
-			if job.IsFatal(s) && timeout == nil {
-				timeout = time.After(time.Second)
-			}
-		case <-timeout:
-			return nil, fmt.Errorf("%s: Redis did not confirm the release; "+
-				"it will expire %s", names, expiry)
-		}
-	}
 }

@@ -5,9 +5,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -112,16 +114,21 @@ func TestPasswordFromAPipe(t *testing.T) {
 
 // The next holder must not run beside a step that has outlived its script.
 func TestLockIsHeldForLeftovers(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	p := child.Start(t, runScript(s, `timeout 1000 sh -c 'trap "" TERM; echo go; read line'; true`))
-	p.Await("go\n")
-	p.Signal(unix.SIGTERM)
-	p.Await(`holding lock "k" until these processes exit`)
-	wantLock(t, s, "k", 1, 0)
-	p.Send("finish")
-	p.WantExit(143)
-	wantLock(t, s, "k", 0, 0)
+	for _, launcher := range []string{"timeout 1000", "setsid -w"} {
+		t.Run(launcher, func(t *testing.T) {
+			t.Parallel()
+			s := redistest.Start(t)
+			p := child.Start(t,
+				runScript(s, launcher+` sh -c 'trap "" TERM; echo go; read line'; true`))
+			p.Await("go\n")
+			p.Signal(unix.SIGTERM)
+			p.Await(`holding lock "k" until these processes exit`)
+			wantLock(t, s, "k", 1, 0)
+			p.Send("finish")
+			p.WantExit(143)
+			wantLock(t, s, "k", 0, 0)
+		})
+	}
 }
 
 // A child that warlock inherits is not part of the job. This one waits for warlock to exit.
@@ -131,9 +138,12 @@ func TestInheritedChildIsNotAwaited(t *testing.T) {
 		exec warlock run --ttl 10m k -- sh -c 'exit 3' >log`)).WantExit(3)
 }
 
+// The guard finds a step that has only just started, and one that has no environment.
 func TestGuardKillsOtherGroups(t *testing.T) {
 	const step = "timeout 1000 " + parentAndChild
-	for _, script := range []string{step + "; true", step + " &"} {
+	for _, script := range []string{
+		step + "; true", step + " &", "env -i setsid -w " + parentAndChild + "; true",
+	} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
 			p := child.Start(t, runScript(redistest.Start(t), script))
@@ -153,13 +163,11 @@ func TestNoOrphans(t *testing.T) {
 			parent, sleeper := pids(t, p)
 			p.Signal(unix.SIGWINCH) // forwarded only after the guard knows the group
 			p.Await("signaled")
-			if victims == "warlock" {
-				p.Kill()
-				waitGone(t, sleeper)
-			} else { // nothing is left that could kill the sleeper
+			if victims != "warlock" {
 				_ = unix.Kill(guardOf(t, p), unix.SIGKILL)
-				p.Kill()
 			}
+			p.Kill()
+			waitGone(t, sleeper)
 			waitGone(t, parent)
 		})
 	}
@@ -176,16 +184,73 @@ func TestLostLockEndsTheProcess(t *testing.T) {
 	p.Await("lease")
 }
 
+// The daemon is started as the manual shows.
 func TestDaemonSurvives(t *testing.T) {
+	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
+		t.Run(unix.SignalName(signal), func(t *testing.T) {
+			t.Parallel()
+			p := child.Start(t, runScript(redistest.Start(t), "trap 'echo looked' WINCH; "+
+				"(setsid "+parentAndChild+" &); sleep 1000 & echo started >&2; wait; wait"))
+			_, daemon := pids(t, p)
+			guard := guardOf(t, p)
+			p.Await("started")
+			p.Signal(unix.SIGWINCH) // warlock may have seen the daemon just before its parent exited
+			p.Await("looked")
+			p.Signal(signal)
+			p.Wait()
+			waitGone(t, guard)
+			if nameOf(daemon) == "" {
+				t.Error("the daemon was killed")
+			}
+		})
+	}
+}
+
+// An idle helper keeps the lock, unless the flag that the message names is set.
+func TestReleaseOnExit(t *testing.T) {
 	t.Parallel()
-	p := child.Start(t, runScript(redistest.Start(t), "setsid "+parentAndChild+" & wait"))
-	_, daemon := pids(t, p)
-	guard := guardOf(t, p)
+	s := redistest.Start(t)
+	const script = parentAndChild + " & read line; exit 3"
+	p := child.Start(t, runScript(s, script))
+	_, helper := pids(t, p)
+	p.Send("exit")
+	p.Await(fmt.Sprintf(`: "sleep 1000" (%d);`, helper))
+	p.Await("use --release-on-exit\n")
+	wantLock(t, s, "k", 1, 0)
 	p.Signal(unix.SIGTERM)
-	p.WantExit(143)
+	p.WantExit(3)
+
+	cmd := runScript(s, script)
+	cmd.Args = slices.Insert(cmd.Args, 2, "--release-on-exit")
+	p = child.Start(t, cmd)
+	_, helper = pids(t, p)
+	guard := guardOf(t, p)
+	p.Send("exit")
+	p.WantExit(3)
+	wantLock(t, s, "k", 0, 0)
 	waitGone(t, guard)
-	if nameOf(daemon) == "" {
-		t.Error("a process that had left the command's group was killed")
+	if nameOf(helper) == "" {
+		t.Error("the helper was killed")
+	}
+}
+
+// Only a job that has started keeps its minimum hold through a crash.
+func TestMinHoldAfterAKill(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	run := func(keys ...string) *child.Process {
+		args := append([]string{"run", "--ttl", longTTL.String(), "--min-hold", "23h"}, keys...)
+		args = append(args, "--", "sh", "-c", "echo started; exec cat")
+		return child.Start(t, command(s, args...))
+	}
+	hold(t, s, "b", "web")
+	waiting, started := run("a", "b"), run("c", "d")
+	wantLock(t, s, "b", 1, 1)
+	started.Await("started")
+	waiting.Kill()
+	started.Kill()
+	if a, c, d := s.TTL("a"), s.TTL("c"), s.TTL("d"); a > longTTL || min(c, d) < 22*time.Hour {
+		t.Errorf("the keys last %v without a job, and %v and %v with one", a, c, d)
 	}
 }
 

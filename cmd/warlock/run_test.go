@@ -79,7 +79,7 @@ func TestJobEnvironmentAndLease(t *testing.T) {
 			t.Errorf("the lease is valid for %v, TTL %v; want %v", got, c.lease.TTL, valid)
 		}
 		c.job.OnLeftovers("sleep (7)")
-		c.reports(`holding lock "b", "a" until these processes exit: sleep (7)`)
+		c.reports(`holding lock "b", "a" until these processes exit: sleep (7); …`)
 	})
 }
 
@@ -92,47 +92,6 @@ func TestShared(t *testing.T) {
 		c.finish <- job.Outcome{}
 		c.wait(0)
 		wantLock(t, s, "k", 0, 0)
-	})
-}
-
-func TestMinHold(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		c := begin(t, s, "run --min-hold 700ms k -- sleep")
-		time.Sleep(200 * time.Millisecond)
-		c.finish <- job.Outcome{}
-		c.wait(0).after(200 * time.Millisecond)
-		if got := s.TTL("k"); got != 500*time.Millisecond {
-			t.Errorf("the lock stays held for %v, want 500ms", got)
-		}
-	})
-}
-
-// A run that starts no command must release its locks, or other machines would
-// skip the job.
-func TestMinHoldWithoutACommand(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		const run = "run --min-hold 50m a "
-		wantReleased := func(c *call, status int) {
-			t.Helper()
-			c.wait(status)
-			wantLock(t, s, "a", 0, 0)
-		}
-		hold(t, s, "busy", "web")
-		wantReleased(begin(t, s, run+"busy --try -- true"), exitTimeout)
-		wantReleased(begin(t, s, run+"busy --shared --wait 30s -- true"), exitTimeout)
-
-		c := begin(t, s, run+"busy -- true")
-		c.signals <- syscall.SIGTERM
-		wantReleased(c, 143)
-
-		c = begin(t, s, run+"b busy -- true")
-		begin(t, s, "break b --yes").wait(0)
-		wantReleased(c, exitLost)
-
-		c = begin(t, s, run+"-- sleep")
-		c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}
-		wantReleased(c, exitLost)
-		c.reports(`lock "a": …; the command was not started`)
 	})
 }
 
@@ -230,27 +189,55 @@ func TestSignalEndsTheWait(t *testing.T) {
 	})
 }
 
-// After a signal, run waits one second for Redis to confirm the release.
-func TestSignalEndsTheRelease(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		const unconfirmed = `…"k": Redis did not confirm the release; it will expire within 30s`
-		before := begin(t, s, "run --ttl 30s --min-hold 50m k -- sleep")
+// Redis stops just as a job ends. The run waits a second for all releases, and keeps the status.
+func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
+	const unconfirmed = `"a", "b", "c": Redis did not confirm the release; it will expire within 10s`
+	for name, stop := range map[string]func(*redistest.Server){
+		"hangs": (*redistest.Server).Pause, "is gone": (*redistest.Server).Kill,
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+				c := begin(t, s, run+" a b c -- sleep")
+				stop(s)
+				c.finish <- job.Outcome{}
+				c.wait(0).after(time.Second).reports("…" + unconfirmed)
+			})
+		})
+	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run --min-hold 50m a b c -- sleep")
 		s.Pause()
-		before.finish <- job.Outcome{Status: 3, TermRequested: true}
-		before.wait(3).after(time.Second).reports(unconfirmed + ", or when its minimum hold ends")
-		s.Kill()
-		s.Restart()
-
-		during := begin(t, s, "run --ttl 30s k -- sleep")
-		s.Pause()
-		during.finish <- job.Outcome{Status: 3}
-		time.Sleep(5 * time.Second)
-		during.signals <- syscall.SIGTERM
-		during.wait(3).after(6 * time.Second).reports(unconfirmed)
+		c.finish <- job.Outcome{Status: 3}
+		c.wait(3).after(time.Second).reports("…" + unconfirmed + ", or when its minimum hold ends")
 	})
 }
 
-// The same applies to the locks that a run holds while it waits for another.
+// A slow Redis still gets every release, and a lost lock still changes the status.
+func TestLocksAreReleasedTogether(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		begin(t, s, "run other -- true").wait(0) // loads the scripts
+		keys := strings.Fields("a b c d e f g h i j k l")
+		c := begin(t, s, "run "+strings.Join(keys, " ")+" -- sleep")
+		s.Do("DEL", "f")
+		s.Link.SetDelay(75 * time.Millisecond)
+		c.finish <- job.Outcome{}
+		c.wait(exitLost).between(0, time.Second).reports(`…lease lost…"f"…, with status 0`)
+		for _, key := range keys {
+			wantLock(t, s, key, 0, 0)
+		}
+	})
+}
+
+func TestRejectedReleaseIsExplained(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run k -- sleep")
+		s.Link.SetError("MISCONF the disk is full")
+		c.finish <- job.Outcome{}
+		c.wait(0).reports(`lock "k": Redis did not confirm the release (MISCONF…); …`)
+	})
+}
+
+// Nor does a run wait longer to release the locks that it held while it waited for another.
 func TestSignalEndsTheWaitWhileRedisHangs(t *testing.T) {
 	for _, run := range []string{"run", "run --min-hold 50m"} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -262,16 +249,6 @@ func TestSignalEndsTheWaitWhileRedisHangs(t *testing.T) {
 				reports("…Redis did not confirm the release…")
 		})
 	}
-}
-
-// Without a signal, run waits for the confirmation until the lease would have expired.
-func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		c := begin(t, s, "run --ttl 1s k -- sleep")
-		s.Kill()
-		c.finish <- job.Outcome{Status: 3}
-		c.wait(3).between(900*time.Millisecond, time.Second).reports(`…"k": …`)
-	})
 }
 
 // The command's status is passed on silently, even if warlock has a meaning for it.
@@ -290,7 +267,7 @@ func TestEveryStatusIsPassedOn(t *testing.T) {
 func TestJobTerminatedByLeaseExpiry(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run k -- sleep")
-		c.finish <- job.Outcome{LeaseEnded: true, TermRequested: true}
+		c.finish <- job.Outcome{LeaseEnded: true}
 		c.wait(exitLost).reports(`lock "k": the lease was about to expire, ` +
 			`because no renewal was confirmed in time; the command was terminated`)
 	})

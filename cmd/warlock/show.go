@@ -52,8 +52,9 @@ also works for a lock that another client took with SET NX. The last line names
 the server and database.
 
 A holder marked "(finished)" is done, but asked to keep the lock for longer, as
-with "run --min-hold". A key with no expiry is probably another program's data,
-and nobody can lock it. Only --json prints such a key's value, as "id".
+with "run --min-hold". One that has crashed is not marked, and only has a long
+lease. A key with no expiry is probably another program's data, and nobody can
+lock it. Only --json prints such a key's value, as "id".
 
 In JSON, a finished holder has "finished":true, and a key with no expiry has
 "data":true. Durations are in seconds. A semaphore has the mode "permit" and a
@@ -73,6 +74,10 @@ func printStatus(out io.Writer, s warlock.Status, redis string) {
 	} else {
 		printHolders(out, s)
 	}
+	isLong := func(h warlock.Holder) bool { return mayBeMinHold(h, defaultTTL) }
+	if s.Mode != warlock.ModePermit && slices.ContainsFunc(s.Holders, isLong) {
+		fmt.Fprint(out, minHoldAdvice)
+	}
 	printWaiters(out, s)
 	fmt.Fprintf(out, "\nRedis: %s\n", redis)
 }
@@ -80,6 +85,11 @@ func printStatus(out io.Writer, s warlock.Status, redis string) {
 const dataAdvice = `
 The key has no expiry, so its value is probably data and not a lock. Nobody can take
 the lock while the key exists. Lock another key, or delete this one with warlock break.
+`
+
+const minHoldAdvice = `
+A lease this long may be a minimum hold, which lasts even if its holder has crashed.
+If the holder is gone, and its job may run again, end it with warlock break.
 `
 
 func printHolders(out io.Writer, s warlock.Status) {

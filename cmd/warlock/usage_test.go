@@ -33,7 +33,8 @@ func TestUsageErrors(t *testing.T) {
 			"run k --":                            "no command",
 			"run --key k -- true":                 "--key is the TLS private key",
 			"--try run k -- true":                 "unknown flag: --try: …after its name",
-			"run -n k true":                       "use --try", // these three are flags of flock(1)
+			"run -n k true":                       "use --try", // these four are flags of flock(1)
+			"run -o k true":                       "use --release-on-exit",
 			"run -w 5 k -- true":                  "use --wait",
 			"run k -c true":                       "-- sh -c 'COMMAND'",
 			"run --ttl 5x k -- true":              "such as 30s",

@@ -35,7 +35,7 @@ type guard struct {
 const guardName = "warlock-guard"
 
 // startGuard starts a guard in its own session, out of reach of terminal signals.
-func startGuard() (*guard, error) {
+func startGuard(t tripwire) (*guard, error) {
 	program, err := executable()
 	if err != nil {
 		return nil, err
@@ -47,6 +47,7 @@ func startGuard() (*guard, error) {
 	defer read.Close()
 	cmd := &exec.Cmd{
 		Path: program, Args: []string{guardName}, Stdin: read, Dir: "/", Env: []string{},
+		ExtraFiles: t,
 	}
 	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -143,10 +144,11 @@ func Guard() {
 // closeInherited closes the descriptors that the parent inherited. Otherwise,
 // whoever reads from such a pipe would see no EOF until the guard exits.
 func closeInherited() {
+	const lastOwn = 4 // the standard streams, and the ends of the tripwire
 	files, _ := os.ReadDir("/proc/self/fd")
 	for _, f := range files {
 		fd, err := strconv.Atoi(f.Name())
-		if err != nil || fd <= 2 {
+		if err != nil || fd <= lastOwn {
 			continue
 		}
 		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
@@ -194,6 +196,7 @@ func (w *target) kill() {
 	if w.tree == nil {
 		return
 	}
+	w.tree.keepSteps() // the signal that killed the parent may have killed the command too
 	w.tree.add(w.tree.members())
 	for _, group := range w.tree.Groups {
 		_ = unix.Kill(-group, unix.SIGKILL)

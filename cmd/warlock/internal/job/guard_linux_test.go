@@ -115,7 +115,7 @@ func TestGuardSpares(t *testing.T) {
 func TestGuardClosesInheritedFiles(t *testing.T) {
 	r, w := pipe(t)
 	cmd := guardCommand()
-	cmd.ExtraFiles = []*os.File{w}
+	cmd.ExtraFiles = []*os.File{nil, nil, w} // after the tripwire
 	child.Start(t, cmd)
 	w.Close()
 	_ = r.SetReadDeadline(time.Now().Add(child.Limit))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"runtime"
 	"syscall"
 	"time"
 
@@ -17,34 +16,42 @@ import (
 // receives on signals. The caller must have registered the channel for Signals. Run reaps all
 // children of this process.
 func Run(c Command, l Lease, signals chan os.Signal) (Outcome, error) {
-	// On Linux the command is killed when the thread that started it ends.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
 	reaping.Lock()
 	defer reaping.Unlock()
 
 	j := &job{
 		grace: c.Grace, onLeftovers: c.OnLeftovers, commandOnly: c.SignalCommandOnly,
-		lease: l, signals: signals, children: make(chan os.Signal, 1),
+		ignoreLeftovers: c.IgnoreLeftovers,
+		lease:           l, signals: signals, children: make(chan os.Signal, 1),
 		terminal: openTerminal(), tree: newTree(), kill: unix.Kill,
 	}
 	defer j.terminal.close()
 	signal.Notify(j.children, unix.SIGCHLD)
 	defer signal.Stop(j.children)
-	guard, err := startGuard()
+	var err error
+	if j.tripwire, err = newTripwire(); err == nil {
+		defer j.tripwire.close()
+		j.guard, err = startGuard(j.tripwire)
+	}
 	if err != nil {
 		return Outcome{NotStarted: true}, fmt.Errorf("starting the guard process: %w", err)
 	}
-	j.guard = guard
-	defer func() { j.guard.dismiss() }()
+	outcome, err := j.run(c)
+	j.tripwire.disarm() // not deferred: if this process panics, the job must end
+	j.guard.dismiss()
+	return outcome, err
+}
+
+// run starts c and supervises it, unless the lease or a signal comes first.
+func (j *job) run(c Command) (Outcome, error) {
 	// Arm the guard first, since this process may be stopped right after the start.
 	j.guard.watch(j.tree)
-	j.armGuard(l.Deadline())
-	if l.ended() { // while this process waited for another lock or was stopped
+	j.armGuard(j.lease.Deadline())
+	if j.lease.ended() { // while this process waited for another lock or was stopped
 		return Outcome{NotStarted: true, LeaseEnded: true}, nil
 	}
-	if s, ok := pendingFatal(signals); ok {
-		return Outcome{Status: 128 + int(s), NotStarted: true, TermRequested: true}, nil
+	if s, ok := pendingFatal(j.signals); ok {
+		return Outcome{Status: 128 + int(s), NotStarted: true}, nil
 	}
 	if err := j.start(c); err != nil {
 		return Outcome{NotStarted: true}, err
@@ -65,16 +72,19 @@ func pendingFatal(signals <-chan os.Signal) (s syscall.Signal, ok bool) {
 
 // A job is a command and the processes that it starts. Only one goroutine uses it.
 type job struct {
-	grace       time.Duration
-	onLeftovers func(names string)
-	commandOnly bool // see Command.SignalCommandOnly
-	lease       Lease
-	signals     chan os.Signal
-	children    chan os.Signal // receives SIGCHLD
-	terminal    *terminal
-	tree        *tree
-	guard       *guard
-	kill        func(pid int, s syscall.Signal) error // unix.Kill, except in tests
+	grace           time.Duration
+	onLeftovers     func(names string)
+	commandOnly     bool // see Command.SignalCommandOnly
+	ignoreLeftovers bool // see Command.IgnoreLeftovers
+
+	lease    Lease
+	signals  chan os.Signal
+	children chan os.Signal // receives SIGCHLD
+	terminal *terminal
+	tree     *tree
+	guard    *guard
+	tripwire tripwire
+	kill     func(pid int, s syscall.Signal) error // unix.Kill, except in tests
 
 	command     int              // the command's PID, which is also its process group
 	exited      *unix.WaitStatus // the command's final status, or nil while it runs
@@ -106,7 +116,8 @@ func (l Lease) ended() bool {
 // supervise handles signals and the lease until the job's processes have exited, or the command
 // has and the others were killed.
 func (j *job) supervise() Outcome {
-	lost := j.lease.Lost
+	lost, steps := j.lease.Lost, time.NewTicker(stepPoll)
+	defer steps.Stop()
 	for {
 		now := time.Now()
 		next := j.check(now)
@@ -121,7 +132,10 @@ func (j *job) supervise() Outcome {
 		case <-j.children:
 			j.reap()
 		case s := <-j.signals:
+			j.findSteps()
 			j.forward(s.(syscall.Signal))
+		case <-steps.C:
+			j.findSteps()
 		case <-lost:
 			lost = nil
 			j.terminate(time.Now())
@@ -146,6 +160,9 @@ func (j *job) signalGroups(groups []int, s syscall.Signal) {
 
 // forward passes on a signal that this process has received.
 func (j *job) forward(s syscall.Signal) {
+	if requestsTermination(s) {
+		j.keepSteps()
+	}
 	switch {
 	case s == unix.SIGTSTP && j.ownTSTP: // sent by suspend; may arrive after SIGCONT
 		j.ownTSTP = false
@@ -181,6 +198,9 @@ func (j *job) onExit(s unix.WaitStatus) {
 	if !s.Signaled() {
 		return
 	}
+	if j.termSignal == 0 { // otherwise that signal has kept them
+		j.keepSteps()
+	}
 	if j.hadTerminal {
 		j.terminal.restore()
 	}
@@ -192,7 +212,7 @@ func (j *job) onExit(s unix.WaitStatus) {
 // finish converts the command's status s to an Outcome.
 func (j *job) finish(s unix.WaitStatus) Outcome {
 	j.terminal.reclaim(j.foreground) // a leftover may have needed it
-	o := Outcome{Status: s.ExitStatus(), LeaseEnded: j.leaseEnded, TermRequested: j.termSignal != 0}
+	o := Outcome{Status: s.ExitStatus(), LeaseEnded: j.leaseEnded}
 	if !s.Signaled() {
 		return o
 	}
@@ -218,7 +238,7 @@ func Interrupt() {
 func (j *job) check(now time.Time) (next time.Time) {
 	deadline := j.lease.Deadline()
 	if !j.armGuard(deadline) { // the guard has died
-		if guard, err := startGuard(); err == nil {
+		if guard, err := startGuard(j.tripwire); err == nil {
 			j.guard.dismiss()
 			j.guard = guard
 			j.guard.watch(j.tree)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -41,7 +43,9 @@ type script struct {
 	outcome   chan Outcome
 }
 
-func startScript(t *testing.T, text string, grace time.Duration, l Lease) *script {
+func startScript(
+	t *testing.T, text string, grace time.Duration, l Lease, change ...func(*Command),
+) *script {
 	stdin, input := pipe(t)
 	output, stdout := pipe(t)
 	_ = output.SetReadDeadline(time.Now().Add(child.Limit))
@@ -59,6 +63,9 @@ func startScript(t *testing.T, text string, grace time.Duration, l Lease) *scrip
 			case <-t.Context().Done():
 			}
 		},
+	}
+	for _, f := range change {
+		f(&c)
 	}
 	go func() {
 		defer stdout.Close()
@@ -144,7 +151,7 @@ func TestNoStartAfterASignal(t *testing.T) {
 	signals <- unix.SIGWINCH
 	signals <- unix.SIGTERM
 	got, err := Run(Command{Path: "/no/such/file"}, newLease().Lease, signals)
-	want := Outcome{Status: 143, NotStarted: true, TermRequested: true}
+	want := Outcome{Status: 143, NotStarted: true}
 	if got != want || err != nil {
 		t.Errorf("outcome %+v, %v; want %+v", got, err, want)
 	}
@@ -172,7 +179,7 @@ func TestGuardEndsTheCommandOfAStalledSupervisor(t *testing.T) {
 		return stat == nil || strings.Contains(string(stat), ") Z ")
 	}, "the guard kills the command")
 	close(resume)
-	s.wantEnd(Outcome{Status: 137, LeaseEnded: true, TermRequested: true})
+	s.wantEnd(Outcome{Status: 137, LeaseEnded: true})
 }
 
 // However the command ends, Run waits for what it leaves behind, and says so.
@@ -185,15 +192,17 @@ func TestRunWaitsForLeftovers(t *testing.T) {
 		"other group":               {"timeout 1000 %s; true", unix.SIGTERM},
 		"other group after HUP":     {"timeout 1000 nohup %s; true", unix.SIGHUP},
 		"other group after USR1":    {"timeout 1000 %s; true", unix.SIGUSR1},
+		"other session":             {"setsid -w %s; true", unix.SIGTERM},
+		"other session after USR1":  {"setsid -w %s; true", unix.SIGUSR1},
 		"background":                {"exec 3<&0; %s <&3 &", 0},
 		"background in other group": {"exec 3<&0; env -i timeout 1000 %s <&3 &", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startScript(t, fmt.Sprintf(c.form, stubborn), 0, newLease().Lease)
-			named, want := "sh ("+s.line()+")", Outcome{}
+			named, want := `read line" (`+s.line()+")", Outcome{}
 			if c.signal != 0 {
 				s.signals <- c.signal
-				want = Outcome{Status: 128 + int(c.signal), TermRequested: c.signal != unix.SIGUSR1}
+				want = Outcome{Status: 128 + int(c.signal)}
 			}
 			if got := receive(t, s.leftovers); !strings.Contains(got, named) {
 				t.Errorf("Run waits for %q, want %q", got, named)
@@ -204,14 +213,143 @@ func TestRunWaitsForLeftovers(t *testing.T) {
 	}
 }
 
-// A step in its own group misses the signal that kills its shell, so Run passes it on.
-func TestSignalReachesAnOrphanedGroup(t *testing.T) {
+// A step in its own group or session misses the signal that kills its shell, so Run passes it on.
+func TestSignalReachesAnOrphanedStep(t *testing.T) {
 	const step = `sh -c 'trap "echo signaled; exit" TERM; echo ready; read line'`
-	s := startScript(t, "timeout 1000 "+step+"; true", 0, newLease().Lease)
+	for name, form := range map[string]string{
+		"group":                   "timeout 1000 %s; true",
+		"session":                 "setsid -w %s; true",
+		"its shell handles TERM":  "exec 3<&0; trap 'exit 143' TERM; setsid %s <&3 & wait",
+		"a leftover waits for it": "exec 3<&0; (setsid -w %s <&3; true) & exit 143",
+		"a group within its session": "export step=%q; " +
+			`setsid -w sh -c 'eval "timeout 1000 $step"; true'; true`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startScript(t, fmt.Sprintf(form, step), 0, newLease().Lease)
+			s.line()
+			s.signals <- unix.SIGTERM
+			got, unread := s.wait()
+			if got.Status != 143 || !strings.Contains(unread, "signaled\n") {
+				t.Errorf("outcome %+v after the output %q", got, unread)
+			}
+		})
+	}
+}
+
+// The signal comes from the terminal or from another process, after Run has seen the step.
+func TestStepOutlivesACommandThatIsKilledDirectly(t *testing.T) {
+	s := startScript(t, "exec 3<&0; trap 'echo $$' WINCH; setsid "+stubborn+" <&3 & wait; wait",
+		0, newLease().Lease)
+	step := s.line()
+	s.signals <- unix.SIGWINCH // Run looks for steps before it forwards that
+	command, _ := strconv.Atoi(s.line())
+	_ = unix.Kill(command, unix.SIGKILL)
+	if got := receive(t, s.leftovers); !strings.Contains(got, "("+step+")") {
+		t.Errorf("Run waits for %q, want process %s", got, step)
+	}
+	s.input.Close()
+	s.wantEnd(Outcome{Status: 137})
+}
+
+// A daemon is left alone although Run has seen it with its parent, as it sees a step.
+func TestDaemonIsNoStep(t *testing.T) {
+	// The starter exits after a line of input, once its daemon has a session.
+	const start = `exec 3<&0; trap 'echo looked' WINCH USR1; mkfifo pid
+		(trap '' USR1; setsid sh -c 'echo $$ >pid; exec sleep 1000' >/dev/null 2>&1 &
+			cat pid; read line <&3) &
+		wait $!; wait $!; `
+	for name, c := range map[string]struct {
+		first, last syscall.Signal
+		rest        string
+		status      int
+	}{
+		"the command exits":           {first: unix.SIGWINCH, rest: "true"},
+		"it has survived a signal":    {first: unix.SIGUSR1, rest: "true"},
+		"it is signaled after a time": {unix.SIGWINCH, unix.SIGTERM, "echo; read line", 143},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			s := startScript(t, start+c.rest, 0, newLease().Lease)
+			daemon := s.daemon()
+			s.signals <- c.first
+			s.line()
+			fmt.Fprintln(s.input)
+			if c.last != 0 {
+				s.line()
+				s.signals <- c.last
+			}
+			s.wantEnd(Outcome{Status: c.status})
+			wantAlive(t, daemon)
+		})
+	}
+}
+
+// A job that is stopped may restart a server before it dies of the signal.
+func TestDaemonThatStartsAfterTheSignal(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := startScript(t, `mkfifo pid; restart() {
+			(setsid sh -c 'echo $$ >pid; exec sleep 1000' >/dev/null 2>&1 & cat pid)
+			trap - TERM; kill $$
+		}
+		trap restart TERM; exec 3<&0; sh -c 'echo ready; exec cat' <&3 & wait`, 0, newLease().Lease)
 	s.line()
 	s.signals <- unix.SIGTERM
-	if got, unread := s.wait(); got.Status != 143 || !strings.HasPrefix(unread, "signaled\n") {
-		t.Errorf("outcome %+v after the output %q", got, unread)
+	daemon := s.daemon()
+	s.wantEnd(Outcome{Status: 143})
+	wantAlive(t, daemon)
+}
+
+// daemon reads the ID of a process that Run leaves behind, and ends that with the test.
+func (s *script) daemon() (pid int) {
+	s.t.Helper()
+	pid, err := strconv.Atoi(s.line())
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { _ = unix.Kill(pid, unix.SIGKILL) })
+	return pid
+}
+
+// wantAlive ends a process that this one has adopted, and checks that nothing else has.
+func wantAlive(t *testing.T, pid int) {
+	t.Helper()
+	_ = unix.Kill(pid, unix.SIGALRM)
+	var status unix.WaitStatus
+	if _, err := unix.Wait4(pid, &status, 0, nil); err != nil || status.Signal() != unix.SIGALRM {
+		t.Errorf("process %d has not survived the job: %v, %v", pid, status.Signal(), err)
+	}
+}
+
+func ignoreLeftovers(c *Command) { c.IgnoreLeftovers = true }
+
+func TestIgnoreLeftovers(t *testing.T) {
+	s := startScript(t, "sleep 1000 >/dev/null 2>&1 & echo $!; exit 3", 0, newLease().Lease,
+		ignoreLeftovers)
+	helper := s.daemon()
+	s.wantEnd(Outcome{Status: 3})
+	wantAlive(t, helper)
+}
+
+// A shell dies of a signal at once, while its step may still be at work.
+func TestSignalOverridesIgnoreLeftovers(t *testing.T) {
+	s := startScript(t, stubborn+"; true", 0, newLease().Lease, ignoreLeftovers)
+	s.line()
+	s.signals <- unix.SIGTERM
+	receive(t, s.leftovers)
+	s.input.Close()
+	s.wantEnd(Outcome{Status: 143})
+}
+
+// A command line is text from the job, which must not control a terminal or flood a log.
+func TestCommandLinesAreQuoted(t *testing.T) {
+	p := child.Start(t, exec.Command("sh", "-c", "echo up; read line",
+		"a\x1b[2J\nb", strings.Repeat("x", 10_000)))
+	p.Line()
+	pid := p.Cmd.Process.Pid
+	got := describe([]process{{pid: pid}}, 0)
+	if !strings.HasPrefix(got, `"sh -c echo up; read line a\x1b[2J\nb xxx`) ||
+		!strings.HasSuffix(got, fmt.Sprintf(`x"… (%d)`, pid)) || len(got) > 2*maxCommandLine {
+		t.Errorf("the process is described as %s", got)
 	}
 }
 
@@ -232,7 +370,7 @@ func TestBlockedReport(t *testing.T) {
 	s := startScript(t, "exec 3<&0; cat <&3 &", 0, newLease().Lease)
 	receive(t, s.reporting)
 	s.signals <- unix.SIGTERM
-	s.wantEnd(Outcome{Status: 143, TermRequested: true})
+	s.wantEnd(Outcome{Status: 143})
 }
 
 func TestLostLeaseEndsLeftovers(t *testing.T) {
@@ -241,7 +379,7 @@ func TestLostLeaseEndsLeftovers(t *testing.T) {
 	s.line()
 	receive(t, s.leftovers)
 	close(l.lost)
-	s.wantEnd(Outcome{LeaseEnded: true, TermRequested: true})
+	s.wantEnd(Outcome{LeaseEnded: true})
 }
 
 func receive[T any](t *testing.T, c <-chan T) (v T) {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/warlock-go/warlock/cmd/warlock/internal/safe"
 )
 
 const (
@@ -19,11 +21,15 @@ const (
 
 	leftoverReportDelay = time.Second // how long leftovers may run before they are reported
 	maxNamed            = 5           // how many of them the report names
+	maxCommandLine      = 200         // how many characters it shows of each
 )
 
 // checkLeftovers looks for processes that have outlived the command. It returns when to look
-// again, or false if there are none.
+// again, or false if there are none to wait for.
 func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
+	if j.ignoreLeftovers && j.termSignal == 0 {
+		return now, false
+	}
 	j.tree.prune()
 	left := j.tree.members()
 	added := j.tree.add(orphans(left))
@@ -73,7 +79,8 @@ func describe(processes []process, group int) string {
 	}
 	var names []string
 	for _, p := range processes[:min(len(processes), maxNamed)] {
-		names = append(names, fmt.Sprintf("%s (%d)", p.name(), p.pid))
+		line := safe.Name(p.commandLine(), maxCommandLine, " ")
+		names = append(names, fmt.Sprintf("%s (%d)", line, p.pid))
 	}
 	if more := len(processes) - maxNamed; more > 0 {
 		names = append(names, fmt.Sprint(more, " more"))

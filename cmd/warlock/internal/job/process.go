@@ -16,8 +16,7 @@ import (
 // start starts the command in its own process group, in the foreground if it is
 // interactive.
 func (j *job) start(c Command) (err error) {
-	attr := procAttr()
-	attr.Setpgid = true
+	attr := &unix.SysProcAttr{Setpgid: true}
 	if j.terminal.isInteractive(c.Files) {
 		attr.Foreground, attr.Ctty = true, j.terminal.fd()
 	}
@@ -36,6 +35,7 @@ func (j *job) start(c Command) (err error) {
 	if attr.Foreground {
 		j.foreground = j.command
 	}
+	j.tripwire.arm(j.command)
 	j.tree.Groups = []int{j.command}
 	j.guard.watch(j.tree)
 	return nil

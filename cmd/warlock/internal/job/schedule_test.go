@@ -99,7 +99,7 @@ func (c schedule) test(t *testing.T) {
 		sent = append(sent, event)
 		return nil
 	}
-	outcome := Outcome{Status: 137, LeaseEnded: true, TermRequested: true}
+	outcome := Outcome{Status: 137, LeaseEnded: true}
 	if got := j.supervise(); got != outcome {
 		t.Errorf("outcome %+v, want %+v", got, outcome)
 	}

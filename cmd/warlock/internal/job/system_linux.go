@@ -1,21 +1,15 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
-
-// procAttr makes the kernel kill the command when the thread that started it
-// exits, which covers the case that both this process and the guard are killed.
-func procAttr() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-}
 
 // nameProcess sets the name that ps and pkill see, to distinguish the guard from warlock.
 // PR_SET_NAME would rename only the calling thread, which need not be the main one.
@@ -43,12 +37,16 @@ func processes() (all []process) {
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		if pid, err := strconv.Atoi(entry.Name()); err == nil {
-			group, _ := unix.Getpgid(pid)
-			session, _ := unix.Getsid(pid)
-			all = append(all, process{pid: pid, group: group, session: session})
+			all = append(all, processOf(pid))
 		}
 	}
 	return all
+}
+
+func processOf(pid int) process {
+	group, _ := unix.Getpgid(pid)
+	session, _ := unix.Getsid(pid)
+	return process{pid: pid, group: group, session: session}
 }
 
 // read returns a file from p's directory in /proc, or "" if p has gone.
@@ -57,7 +55,23 @@ func (p process) read(file string) string {
 	return string(text)
 }
 
-func (p process) name() string { return strings.TrimSpace(p.read("comm")) }
+// commandLine returns p's arguments, or its name if it has none.
+func (p process) commandLine() string {
+	args := strings.TrimSpace(strings.ReplaceAll(p.read("cmdline"), "\x00", " "))
+	return cmp.Or(args, strings.TrimSpace(p.read("comm")))
+}
+
+// children returns p's children. Each of its threads has a list.
+func (p process) children() (all []process) {
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", p.pid))
+	for _, thread := range threads {
+		for id := range strings.FieldsSeq(p.read("task/" + thread.Name() + "/children")) {
+			pid, _ := strconv.Atoi(id)
+			all = append(all, processOf(pid))
+		}
+	}
+	return all
+}
 
 // parent returns the ID of p's parent, or 0 if p has gone.
 func (p process) parent() (pid int) {

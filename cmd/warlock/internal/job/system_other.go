@@ -2,12 +2,7 @@
 
 package job
 
-import (
-	"os"
-	"syscall"
-)
-
-func procAttr() *syscall.SysProcAttr { return new(syscall.SysProcAttr) }
+import "os"
 
 // nameProcess does nothing on this system.
 func nameProcess(string) {}
@@ -18,6 +13,15 @@ func executable() (string, error) { return os.Executable() }
 
 func adoptOrphans()                     {}
 func processes() []process              { return nil }
-func (process) name() string            { return "" }
+func (process) commandLine() string     { return "" }
+func (process) children() []process     { return nil }
 func (process) parent() int             { return 0 }
 func (process) hasVariable(string) bool { return false }
+
+// Only Linux has a tripwire.
+type tripwire []*os.File
+
+func newTripwire() (tripwire, error) { return nil, nil }
+func (tripwire) arm(int)             {}
+func (tripwire) disarm()             {}
+func (tripwire) close()              {}

@@ -14,7 +14,8 @@ import (
 type process struct{ pid, group, session int }
 
 // A tree says which processes belong to a job: the command and all that descend from it,
-// except daemons. A daemon is a process that has left the session and whose parent has exited.
+// except daemons. A daemon is a process that has left the session and whose parent has exited,
+// unless it was a step when the job was signaled (see steps.go).
 //
 // The supervisor adopts the job's orphans, so each member descends from one of its children.
 // That trail ends if the supervisor is killed. The guard, which has a copy of the tree, then
@@ -28,6 +29,10 @@ type tree struct {
 	// Groups are the process groups that get the job's signals. At first that is the command's
 	// only, because a process that starts another group usually passes signals on to it.
 	Groups []int
+
+	// Steps are the other sessions in which the job had members at the last look. Kept are those of
+	// them whose processes are members whatever has become of their parents.
+	Steps, Kept []int
 }
 
 // newTree returns the tree of a job that this process is about to start.
@@ -50,30 +55,40 @@ func newTree() *tree {
 // The table is not read atomically, so it can lack a process that was just forked. But its
 // parent is there, at least as a zombie, provided that the caller reaps nothing meanwhile.
 func (t *tree) members() (members []process) {
-	var others []process
-	for _, p := range processes() {
-		switch {
-		case slices.Contains(t.Foreign, p.group):
-		case slices.Contains(t.Groups, p.group),
-			p.session == t.Session && (p.parent() == t.Supervisor || p.hasVariable(t.Mark)):
+	found := make(map[int]bool)
+	add := func(p process) {
+		if !found[p.pid] && !slices.Contains(t.Foreign, p.group) {
+			found[p.pid] = true
 			members = append(members, p)
-		default:
-			others = append(others, p)
 		}
 	}
-	if len(members) == 0 { // as after most commands; reading every parent is slow
-		return nil
-	}
-	children := make(map[int][]process)
-	for _, p := range others {
-		parent := p.parent()
-		children[parent] = append(children[parent], p)
+	for _, p := range processes() {
+		if slices.Contains(t.Groups, p.group) || slices.Contains(t.Kept, p.session) ||
+			p.session == t.Session && (p.parent() == t.Supervisor || p.hasVariable(t.Mark)) {
+			add(p)
+		}
 	}
 	for i := 0; i < len(members); i++ {
-		members = append(members, children[members[i].pid]...)
+		for _, child := range members[i].children() {
+			add(child)
+		}
 	}
 	return members
 }
+
+// setSteps records the other sessions of members. It forgets the kept sessions that are now empty,
+// since their numbers can be reused.
+func (t *tree) setSteps(members []process) {
+	t.Steps = nil
+	for _, p := range members {
+		if p.session > 0 && p.session != t.Session && !slices.Contains(t.Steps, p.session) {
+			t.Steps = append(t.Steps, p.session)
+		}
+	}
+	t.Kept = slices.DeleteFunc(t.Kept, func(s int) bool { return !slices.Contains(t.Steps, s) })
+}
+
+func (t *tree) keepSteps() { t.Kept = slices.Clone(t.Steps) }
 
 // add adds the groups of processes to t.Groups, and returns the new ones.
 func (t *tree) add(processes []process) []int {

@@ -3,7 +3,8 @@
 // A job is the command and all that it starts, except daemons. (On systems other than Linux, it
 // is the command's process group.) There are three guarantees:
 //
-//  1. Run does not return until every process of the job has exited or was sent SIGKILL.
+//  1. Run does not return until every process of the job has exited or was sent SIGKILL,
+//     unless Command.IgnoreLeftovers applies.
 //  2. The job is gone by the lease deadline. When the lease is lost or about
 //     to expire, the job gets SIGTERM, and SIGKILL before the deadline.
 //  3. The job does not outlive this process. A separate guard process kills it
@@ -27,7 +28,11 @@ type Command struct {
 	// whole group still gets job control signals, and is terminated if the lease ends.
 	SignalCommandOnly bool
 
-	// OnLeftovers is called with the names of the remaining processes if Run is
+	// IgnoreLeftovers ends the job with the command, and leaves its other processes running. That
+	// does not apply once the job has been asked to exit, because they may be work in progress.
+	IgnoreLeftovers bool
+
+	// OnLeftovers is called with the command lines of the remaining processes if Run is
 	// still waiting for them about a second after the command exited. It may block.
 	OnLeftovers func(names string)
 }
@@ -46,8 +51,4 @@ type Outcome struct {
 
 	NotStarted  bool // the command never ran
 	Interrupted bool // killed by SIGINT while in the terminal's foreground
-
-	// TermRequested is set if a signal asked the command to exit, even if the
-	// command had just exited by itself.
-	TermRequested bool
 }
