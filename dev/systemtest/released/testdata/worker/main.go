@@ -1,7 +1,7 @@
 // The worker locks one key repeatedly until its standard input is closed. It
-// builds against the last release of the library too.
+// builds against the releases of the library too.
 //
-//	worker [-api API] [-deadlines] NAME LEDGER TTL SERVER...
+//	worker [-api API] [-id ID] [-deadlines] NAME LEDGER TTL SERVER...
 //
 // Several servers form a quorum. A SERVER with commas lists the nodes of a Cluster. The
 // worker uses the Redis server at LEDGER to count its acquisitions and detect overlaps.
@@ -44,6 +44,7 @@ return redis.call('INCR', name)`
 
 var (
 	api       = flag.String("api", "Keyed", "Keyed for a lock; Semaphore or Acquire for permits")
+	id        = flag.String("id", "1", "the ID to lock in the Keyed")
 	deadlines = flag.Bool("deadlines", false, "give each wait a deadline")
 )
 
@@ -109,15 +110,15 @@ func lockOnce(k *warlock.Keyed, ledger redis.UniversalClient, name string, write
 		lock, lease, unlock, holders = k.RLockContext, k.RLease, k.RUnlockContext, "readers"
 	}
 	ctx := context.Background()
-	if err := withDeadlines(func(ctx context.Context) error { return lock(ctx, "1") }); err != nil {
+	if err := withDeadlines(func(ctx context.Context) error { return lock(ctx, *id) }); err != nil {
 		return err
 	}
-	token, deadline := lease("1").Fence(), lease("1").Deadline()
+	token, deadline := lease(*id).Fence(), lease(*id).Deadline()
 	err := cmp.Or(
 		ledger.Eval(ctx, enter, nil, name, writes, token, deadline.UnixMicro()).Err(),
 		ledger.ZRem(ctx, holders, name).Err(),
 	)
-	if lost := unlock(ctx, "1"); errors.Is(lost, warlock.ErrLeaseLost) && time.Now().Before(deadline) {
+	if lost := unlock(ctx, *id); errors.Is(lost, warlock.ErrLeaseLost) && time.Now().Before(deadline) {
 		return errors.Join(err, lost)
 	}
 	return err
