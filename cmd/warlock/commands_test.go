@@ -14,7 +14,7 @@ import (
 const (
 	waiterNote = "\nA waiter is usually a process: all goroutines of one Mutex count as one.\n"
 	redisLine  = "\nRedis: redis://…/0\n"
-	longLease  = "\nA lease this long may be a minimum hold…\n…end it with warlock break.\n"
+	longLease  = "\nIf a lease…may be a minimum hold…\n…end it with warlock break.\n"
 )
 
 func TestListAndShow(t *testing.T) {

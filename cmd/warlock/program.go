@@ -31,7 +31,7 @@ func (r *runner) runProgram(
 		Path: path, Args: args, Env: append(os.Environ(), set.environment()...),
 		Files: [3]*os.File{os.Stdin, os.Stdout, os.Stderr}, Grace: r.killAfter,
 		SignalCommandOnly: r.commandOnly, IgnoreLeftovers: r.releaseOnExit,
-		OnLeftovers: func(names string) { r.reportLeftovers(cmd, set, names) },
+		OnLeftovers: func(l job.Leftovers) { reportLeftovers(cmd, set, l) },
 	}, set.lease(), signals)
 	if err != nil {
 		return outcome, startError(args[0], path, err)
@@ -44,12 +44,12 @@ func (r *runner) runProgram(
 }
 
 // reportLeftovers says why set is still held although the command has exited.
-func (r *runner) reportLeftovers(cmd *cobra.Command, set *lockSet, names string) {
-	if !r.releaseOnExit {
-		names += "; if they are idle helpers, use --release-on-exit"
+func reportLeftovers(cmd *cobra.Command, set *lockSet, l job.Leftovers) {
+	text := fmt.Sprintf("holding %s until these processes exit: %s", set.names(), l.Processes)
+	if !l.Signaled {
+		text += "; if they are idle helpers, use --release-on-exit"
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "warlock: holding %s until these processes exit: %s\n",
-		set.names(), names)
+	fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", text)
 }
 
 // startError returns the exit for a command that cannot be started, with the status that a

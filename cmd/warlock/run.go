@@ -105,12 +105,15 @@ a #! line is run by /bin/sh.
 
 warlock neither waits for a daemon nor stops it. That is a process that has its
 own session, as from setsid(1), and whose parent has exited. If that parent still
-ran when the job was signaled, the process stays part of the job. On systems
-other than Linux, warlock sees only the command's process group.
+ran when warlock was signaled, the process stays part of the job. If a signal
+bypasses warlock, as Ctrl-C does, it stays only if it is a second old, and the
+command dies of the signal or exits with 128 + n. This needs Linux with the
+usual CONFIG_PROC_CHILDREN. On other systems, warlock sees only the command's
+process group.
 
 Helpers such as ssh's ControlPersist and git's credential cache can keep the
 locks long after the command. With --release-on-exit, warlock leaves them
-running and does not wait, unless the job was asked to stop.
+running and does not wait, unless a signal has stopped the job.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the holder's ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key. With --max, the
@@ -132,9 +135,7 @@ group gets signals from the terminal, when a lock is lost, and after the command
 has exited. A process in another group gets the first four once its parent and
 the command have exited. From then on, INT is forwarded as TERM, and such a
 signal turns status 0 into 128 + n. A signal that ends the wait for a lock can
-leave it held for one TTL. If a signal bypasses warlock, as Ctrl-C does, a
-process that got its own session in the last second can pass for a daemon. As
-PID 1, warlock reaps orphans.
+leave it held for one TTL. As PID 1, warlock reaps orphans.
 
 If Redis becomes unreachable, the command gets TERM and then KILL before the
 locks expire. If a lock is broken or deleted, warlock notices within a third of

@@ -143,10 +143,12 @@ func TestGuardKillsOtherGroups(t *testing.T) {
 	const step = "timeout 1000 " + parentAndChild
 	for _, script := range []string{
 		step + "; true", step + " &", "env -i setsid -w " + parentAndChild + "; true",
+		"warlock run --ttl 10m nested -- setsid -w " + parentAndChild,
 	} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
-			p := child.Start(t, runScript(redistest.Start(t), script))
+			p := child.Start(t, inShell(t, redistest.Start(t),
+				"sh", "-c", `exec warlock run --ttl 10m k -- sh -c "$0"`, script))
 			_, sleeper := pids(t, p)
 			p.Kill()
 			waitGone(t, sleeper)
@@ -184,25 +186,30 @@ func TestLostLockEndsTheProcess(t *testing.T) {
 	p.Await("lease")
 }
 
-// The daemon is started as the manual shows.
+// The daemon is started as the manual shows. A nested run becomes its parent.
 func TestDaemonSurvives(t *testing.T) {
-	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		t.Run(unix.SignalName(signal), func(t *testing.T) {
-			t.Parallel()
-			p := child.Start(t, runScript(redistest.Start(t), "trap 'echo looked' WINCH; "+
-				"(setsid "+parentAndChild+" &); sleep 1000 & echo started >&2; wait; wait"))
-			_, daemon := pids(t, p)
-			guard := guardOf(t, p)
-			p.Await("started")
-			p.Signal(unix.SIGWINCH) // warlock may have seen the daemon just before its parent exited
-			p.Await("looked")
-			p.Signal(signal)
-			p.Wait()
-			waitGone(t, guard)
-			if nameOf(daemon) == "" {
-				t.Error("the daemon was killed")
-			}
-		})
+	const script = "trap 'echo looked' WINCH; (setsid " + parentAndChild + " &); " +
+		"sleep 1000 & echo started >&2; wait; wait"
+	const run = "warlock run --ttl 10m "
+	for _, runs := range []string{run + "k", run + "k -- " + run + "nested"} {
+		for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
+			t.Run(runs+" "+unix.SignalName(signal), func(t *testing.T) {
+				t.Parallel()
+				p := child.Start(t, inShell(t, redistest.Start(t),
+					"sh", "-c", "exec "+runs+` -- sh -c "$0"`, script))
+				_, daemon := pids(t, p)
+				guard := guardOf(t, p)
+				p.Await("started")
+				p.Signal(unix.SIGWINCH) // the last look may have seen the daemon with its parent
+				p.Await("looked")
+				p.Signal(signal)
+				p.Wait()
+				waitGone(t, guard)
+				if nameOf(daemon) == "" {
+					t.Error("the daemon was killed")
+				}
+			})
+		}
 	}
 }
 

@@ -78,8 +78,8 @@ func TestJobEnvironmentAndLease(t *testing.T) {
 		if got := c.lease.Deadline().Sub(start); got != valid || c.lease.TTL != 10*time.Second {
 			t.Errorf("the lease is valid for %v, TTL %v; want %v", got, c.lease.TTL, valid)
 		}
-		c.job.OnLeftovers("sleep (7)")
-		c.reports(`holding lock "b", "a" until these processes exit: sleep (7); …`)
+		c.job.OnLeftovers(job.Leftovers{Processes: "sleep (7)", Signaled: true})
+		c.reports(`holding lock "b", "a" until these processes exit: sleep (7)`)
 	})
 }
 

@@ -88,8 +88,8 @@ the lock while the key exists. Lock another key, or delete this one with warlock
 `
 
 const minHoldAdvice = `
-A lease this long may be a minimum hold, which lasts even if its holder has crashed.
-If the holder is gone, and its job may run again, end it with warlock break.
+If a lease is longer than its holder's TTL, it may be a minimum hold, which outlasts
+a crash. Once you know that the holder is gone, you can end it with warlock break.
 `
 
 func printHolders(out io.Writer, s warlock.Status) {

@@ -59,8 +59,8 @@ func (x *exchange) settleGrant(ctx context.Context) (final bool) {
 // SetMinHoldEnd makes the release of a hold leave its key locked until end. held is the context of
 // a hold from Acquire, which must be neither a permit nor released yet.
 //
-// It serves the command, whose minimum hold starts only once it has all its keys. So that extends
-// them itself, and does not set MinHold.
+// It exists for "warlock run", which cannot use MinHold: its hold starts only once it has all its
+// keys, and it then extends them by their IDs.
 func SetMinHoldEnd(held context.Context, end time.Time) {
 	h := sectionOf(held).holds[0]
 	h.pin()

@@ -197,8 +197,10 @@ func (w *target) kill() {
 		return
 	}
 	w.tree.keepSteps() // the signal that killed the parent may have killed the command too
-	w.tree.add(w.tree.members())
-	for _, group := range w.tree.Groups {
-		_ = unix.Kill(-group, unix.SIGKILL)
+	w.tree.add(w.tree.keepMembers())
+	for groups := w.tree.Groups; len(groups) > 0; groups = w.tree.add(w.tree.members()) {
+		for _, group := range groups {
+			_ = unix.Kill(-group, unix.SIGKILL)
+		}
 	}
 }

@@ -51,8 +51,12 @@ func wantKilledBy(t *testing.T, p *child.Process, want syscall.Signal) {
 	}
 }
 
-// treeOf returns a tree that has only group.
-func treeOf(group int) *tree { return &tree{Session: -1, Groups: []int{group}} }
+// treeOf returns a tree that has only group. It needs the real session, which a guard would
+// otherwise take for a step, and kill.
+func treeOf(group int) *tree {
+	session, _ := unix.Getsid(0)
+	return &tree{Supervisor: -1, Session: session, Mark: "NO_SUCH=1", Groups: []int{group}}
+}
 
 // message returns the line that tells a guard about t.
 func message(t *tree) string {

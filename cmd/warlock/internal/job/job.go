@@ -47,7 +47,7 @@ func (j *job) run(c Command) (Outcome, error) {
 	// Arm the guard first, since this process may be stopped right after the start.
 	j.guard.watch(j.tree)
 	j.armGuard(j.lease.Deadline())
-	if j.lease.ended() { // while this process waited for another lock or was stopped
+	if j.leaseIsEnding() { // while this process waited for another lock or was stopped
 		return Outcome{NotStarted: true, LeaseEnded: true}, nil
 	}
 	if s, ok := pendingFatal(j.signals); ok {
@@ -73,7 +73,7 @@ func pendingFatal(signals <-chan os.Signal) (s syscall.Signal, ok bool) {
 // A job is a command and the processes that it starts. Only one goroutine uses it.
 type job struct {
 	grace           time.Duration
-	onLeftovers     func(names string)
+	onLeftovers     func(Leftovers)
 	commandOnly     bool // see Command.SignalCommandOnly
 	ignoreLeftovers bool // see Command.IgnoreLeftovers
 
@@ -103,13 +103,14 @@ type job struct {
 	ownTSTP    bool // the SIGTSTP that suspend sent to this process is still due
 }
 
-// ended reports whether l is lost or has expired.
-func (l Lease) ended() bool {
+// leaseIsEnding reports whether the lease is lost, or so close to its deadline that the job would
+// be terminated.
+func (j *job) leaseIsEnding() bool {
 	select {
-	case <-l.Lost:
+	case <-j.lease.Lost:
 		return true
 	default:
-		return !time.Now().Before(l.Deadline())
+		return time.Until(j.lease.Deadline()) <= j.termMargin()
 	}
 }
 
@@ -130,7 +131,9 @@ func (j *job) supervise() Outcome {
 		}
 		select {
 		case <-j.children:
-			j.reap()
+			if len(j.signals) == 0 { // a signal goes first: the command may have got it too
+				j.reap()
+			}
 		case s := <-j.signals:
 			j.findSteps()
 			j.forward(s.(syscall.Signal))
@@ -161,7 +164,8 @@ func (j *job) signalGroups(groups []int, s syscall.Signal) {
 // forward passes on a signal that this process has received.
 func (j *job) forward(s syscall.Signal) {
 	if requestsTermination(s) {
-		j.keepSteps()
+		j.tree.keepSteps()
+		j.tree.keepMembers()
 	}
 	switch {
 	case s == unix.SIGTSTP && j.ownTSTP: // sent by suspend; may arrive after SIGCONT
@@ -195,11 +199,11 @@ func (j *job) forward(s syscall.Signal) {
 func (j *job) onExit(s unix.WaitStatus) {
 	j.exited, j.exitedAt = &s, time.Now()
 	j.hadTerminal, j.foreground = j.terminal.reclaim(j.command), 0
+	if endedBySignal(s) && j.termSignal == 0 { // otherwise that signal has kept them
+		j.tree.keepSteps()
+	}
 	if !s.Signaled() {
 		return
-	}
-	if j.termSignal == 0 { // otherwise that signal has kept them
-		j.keepSteps()
 	}
 	if j.hadTerminal {
 		j.terminal.restore()
@@ -280,7 +284,7 @@ func (j *job) terminate(now time.Time) {
 // signalAll signals every process of the job. Their groups stay in the tree, so none can
 // escape SIGKILL by losing its parent to SIGTERM.
 func (j *job) signalAll(s syscall.Signal) {
-	j.tree.add(j.tree.members())
+	j.tree.add(j.tree.keepMembers())
 	j.guard.watch(j.tree)
 	j.signal(s)
 }

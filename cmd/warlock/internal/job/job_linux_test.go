@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -56,10 +57,10 @@ func startScript(
 	c := Command{
 		Path: "/bin/sh", Args: []string{"sh", "-c", text}, Env: os.Environ(), Grace: grace,
 		Files: [3]*os.File{stdin, stdout, stdout},
-		OnLeftovers: func(names string) {
+		OnLeftovers: func(l Leftovers) {
 			close(s.reporting)
 			select {
-			case s.leftovers <- names:
+			case s.leftovers <- l.Processes:
 			case <-t.Context().Done():
 			}
 		},
@@ -137,11 +138,12 @@ func TestLostLeaseEndsTheCommand(t *testing.T) {
 }
 
 func TestNoStartWithoutALease(t *testing.T) {
-	lost, expired := newLease(), newLease()
+	lost, expired, expiring := newLease(), newLease(), newLease()
+	expiring.Deadline = func() time.Time { return time.Now().Add(time.Minute) }
 	close(lost.lost)
 	expired.Deadline = func() time.Time { return time.Now().Add(-time.Second) }
-	for _, l := range []*testLease{lost, expired} {
-		startScript(t, "echo started", 0, l.Lease).
+	for _, l := range []*testLease{lost, expired, expiring} {
+		startScript(t, "echo started", time.Hour, l.Lease).
 			wantEnd(Outcome{NotStarted: true, LeaseEnded: true})
 	}
 }
@@ -237,18 +239,40 @@ func TestSignalReachesAnOrphanedStep(t *testing.T) {
 }
 
 // The signal comes from the terminal or from another process, after Run has seen the step.
-func TestStepOutlivesACommandThatIsKilledDirectly(t *testing.T) {
-	s := startScript(t, "exec 3<&0; trap 'echo $$' WINCH; setsid "+stubborn+" <&3 & wait; wait",
-		0, newLease().Lease)
-	step := s.line()
-	s.signals <- unix.SIGWINCH // Run looks for steps before it forwards that
-	command, _ := strconv.Atoi(s.line())
-	_ = unix.Kill(command, unix.SIGKILL)
-	if got := receive(t, s.leftovers); !strings.Contains(got, "("+step+")") {
-		t.Errorf("Run waits for %q, want process %s", got, step)
+func TestStepOutlivesACommandThatIsSignaledDirectly(t *testing.T) {
+	for _, signal := range []syscall.Signal{unix.SIGKILL, unix.SIGHUP} {
+		t.Run(unix.SignalName(signal), func(t *testing.T) {
+			s := startScript(t, "exec 3<&0; trap 'exit 129' HUP; trap 'echo $$' WINCH; "+
+				"setsid "+stubborn+" <&3 & wait; wait", 0, newLease().Lease, ignoreLeftovers)
+			step := s.line()
+			s.signals <- unix.SIGWINCH // Run looks for steps before it forwards that
+			command, _ := strconv.Atoi(s.line())
+			_ = unix.Kill(command, signal)
+			if got := receive(t, s.leftovers); !strings.Contains(got, "("+step+")") {
+				t.Errorf("Run waits for %q, want process %s", got, step)
+			}
+			s.input.Close()
+			s.wantEnd(Outcome{Status: 128 + int(signal)})
+		})
 	}
-	s.input.Close()
-	s.wantEnd(Outcome{Status: 137})
+}
+
+// A process of the job starts its session after Run has looked, as it may just before a signal.
+func TestStepThatStartsItsSessionLate(t *testing.T) {
+	read, write := pipe(t)
+	job := newTree()
+	cmd := exec.Command("sh", "-c", `(echo forked; read line <&3
+		exec setsid sh -c 'echo $$; exec cat <&3') & wait`)
+	cmd.SysProcAttr, cmd.ExtraFiles = &unix.SysProcAttr{Setpgid: true}, []*os.File{read}
+	parent := child.Start(t, cmd)
+	parent.Line()
+	job.keepMembers()
+	fmt.Fprintln(write)
+	step, _ := strconv.Atoi(parent.Line())
+	parent.Kill()
+	if !slices.ContainsFunc(job.members(), func(p process) bool { return p.pid == step }) {
+		t.Error("the step has left the job")
+	}
 }
 
 // A daemon is left alone although Run has seen it with its parent, as it sees a step.

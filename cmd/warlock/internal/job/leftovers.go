@@ -27,7 +27,8 @@ const (
 // checkLeftovers looks for processes that have outlived the command. It returns when to look
 // again, or false if there are none to wait for.
 func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
-	if j.ignoreLeftovers && j.termSignal == 0 {
+	signaled := j.termSignal != 0 || endedBySignal(*j.exited)
+	if j.ignoreLeftovers && !signaled {
 		return now, false
 	}
 	j.tree.prune()
@@ -48,7 +49,8 @@ func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
 	waited := now.Sub(j.exitedAt)
 	if waited >= leftoverReportDelay && !j.reported && !j.leaseEnded {
 		j.reported = true
-		go j.onLeftovers(describe(left, j.tree.Groups[0])) // blocking here would let the guard kill
+		report := Leftovers{Processes: describe(left, j.tree.Groups[0]), Signaled: signaled}
+		go j.onLeftovers(report) // blocking here would let the guard kill
 	}
 	return now.Add(min(max(waited, minLeftoverPoll), maxLeftoverPoll)), true
 }

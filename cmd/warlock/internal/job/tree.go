@@ -30,8 +30,8 @@ type tree struct {
 	// only, because a process that starts another group usually passes signals on to it.
 	Groups []int
 
-	// Steps are the other sessions in which the job had members at the last look. Kept are those of
-	// them whose processes are members whatever has become of their parents.
+	// Steps are the other sessions in which the job had members at the last look. Kept are the
+	// sessions whose processes are members, whatever has become of their parents.
 	Steps, Kept []int
 }
 
@@ -69,26 +69,24 @@ func (t *tree) members() (members []process) {
 		}
 	}
 	for i := 0; i < len(members); i++ {
-		for _, child := range members[i].children() {
+		for _, child := range jobChildren(members[i]) {
 			add(child)
 		}
 	}
 	return members
 }
 
-// setSteps records the other sessions of members. It forgets the kept sessions that are now empty,
-// since their numbers can be reused.
-func (t *tree) setSteps(members []process) {
-	t.Steps = nil
-	for _, p := range members {
-		if p.session > 0 && p.session != t.Session && !slices.Contains(t.Steps, p.session) {
-			t.Steps = append(t.Steps, p.session)
-		}
+// jobChildren returns the children of a member. If that is a nested "warlock run", it omits those
+// in other sessions: its guard, and orphans that only it can tell from daemons.
+func jobChildren(member process) []process {
+	children := member.children()
+	isDetached := func(p process) bool { return p.session != member.session }
+	isGuard := func(p process) bool { return isDetached(p) && p.commandLine() == guardName }
+	if slices.ContainsFunc(children, isGuard) {
+		return slices.DeleteFunc(children, isDetached)
 	}
-	t.Kept = slices.DeleteFunc(t.Kept, func(s int) bool { return !slices.Contains(t.Steps, s) })
+	return children
 }
-
-func (t *tree) keepSteps() { t.Kept = slices.Clone(t.Steps) }
 
 // add adds the groups of processes to t.Groups, and returns the new ones.
 func (t *tree) add(processes []process) []int {

@@ -29,12 +29,18 @@ type Command struct {
 	SignalCommandOnly bool
 
 	// IgnoreLeftovers ends the job with the command, and leaves its other processes running. That
-	// does not apply once the job has been asked to exit, because they may be work in progress.
+	// does not apply if a signal has stopped the job, because they may be work in progress.
 	IgnoreLeftovers bool
 
-	// OnLeftovers is called with the command lines of the remaining processes if Run is
-	// still waiting for them about a second after the command exited. It may block.
-	OnLeftovers func(names string)
+	// OnLeftovers is called if Run is still waiting for other processes about a second after the
+	// command exited. It may block.
+	OnLeftovers func(Leftovers)
+}
+
+// Leftovers are processes that have outlived the command.
+type Leftovers struct {
+	Processes string // their command lines and IDs, for display
+	Signaled  bool   // a signal has stopped the job, so IgnoreLeftovers does not apply
 }
 
 // A Lease limits how long the command may run.
