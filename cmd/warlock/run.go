@@ -105,15 +105,18 @@ a #! line is run by /bin/sh.
 
 warlock neither waits for a daemon nor stops it. That is a process that has its
 own session, as from setsid(1), and whose parent has exited. If that parent still
-ran when warlock was signaled, the process stays part of the job. If a signal
-bypasses warlock, as Ctrl-C does, it stays only if it is a second old, and the
-command dies of the signal or exits with 128 + n. This needs Linux with the
-usual CONFIG_PROC_CHILDREN. On other systems, warlock sees only the command's
-process group.
+ran when warlock was signaled, the process stays part of the job.
+
+A signal can also reach the command directly, as Ctrl-C does. warlock notices
+that if the command dies of it, or exits with 130, 137 or 143. Then, and if
+warlock is killed, it also goes by the parents that it saw up to a second
+earlier. All this needs Linux with the usual CONFIG_PROC_CHILDREN. On other
+systems, warlock sees only the command's process group.
 
 Helpers such as ssh's ControlPersist and git's credential cache can keep the
 locks long after the command. With --release-on-exit, warlock leaves them
-running and does not wait, unless a signal has stopped the job.
+running and does not wait, unless it has noticed such a signal or forwarded one
+that asks the job to exit.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the holder's ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key. With --max, the

@@ -213,6 +213,30 @@ func TestDaemonSurvives(t *testing.T) {
 	}
 }
 
+// The outer run is stopped while the nested one, which has adopted a daemon, waits for Redis.
+func TestDaemonOfANestedRunThatIsEnding(t *testing.T) {
+	t.Parallel()
+	s, slow := redistest.Start(t), redistest.Start(t)
+	p := child.Start(t, inShell(t, s, "sh", "-c",
+		`exec warlock run --ttl 10m k -- warlock run --redis "$0" --ttl 10m k -- sh -c "$1"`,
+		urlOf(slow), "echo $PPID; (setsid "+parentAndChild+" &); echo started >&2; read line"))
+	nested, _ := strconv.Atoi(p.Line())
+	_, daemon := pids(t, p)
+	p.Await("started")
+	slow.Pause()
+	p.Send("exit")
+	redistest.Eventually(t, func() bool {
+		return !slices.ContainsFunc(childrenOf(nested), func(pid int) bool {
+			return pid != daemon && nameOf(pid) != ""
+		})
+	}, "the nested run has no job and no guard")
+	_ = p.Cmd.Process.Signal(unix.SIGTERM) // on a slow machine, it has exited already
+	p.Wait()
+	if nameOf(daemon) == "" {
+		t.Error("the daemon was killed")
+	}
+}
+
 // An idle helper keeps the lock, unless the flag that the message names is set.
 func TestReleaseOnExit(t *testing.T) {
 	t.Parallel()

@@ -34,7 +34,8 @@ type guard struct {
 // guardName is the guard's argv[0] and process name.
 const guardName = "warlock-guard"
 
-// startGuard starts a guard in its own session, out of reach of terminal signals.
+// startGuard starts a guard in its own session, out of reach of terminal signals. A dismissed guard
+// is not reaped, so that an enclosing run recognizes this process to its end: see jobChildren.
 func startGuard(t tripwire) (*guard, error) {
 	program, err := executable()
 	if err != nil {
@@ -54,7 +55,6 @@ func startGuard(t tripwire) (*guard, error) {
 		write.Close()
 		return nil, err
 	}
-	go cmd.Wait() // reaps the guard when it exits
 	return &guard{pipe: write}, nil
 }
 

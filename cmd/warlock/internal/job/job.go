@@ -137,6 +137,7 @@ func (j *job) supervise() Outcome {
 		case s := <-j.signals:
 			j.findSteps()
 			j.forward(s.(syscall.Signal))
+			j.findSteps() // see keepMembers
 		case <-steps.C:
 			j.findSteps()
 		case <-lost:
@@ -287,6 +288,7 @@ func (j *job) signalAll(s syscall.Signal) {
 	j.tree.add(j.tree.keepMembers())
 	j.guard.watch(j.tree)
 	j.signal(s)
+	j.findSteps() // see keepMembers
 }
 
 // termMargin is how long before the deadline the command gets SIGTERM. A renewal is due

@@ -74,9 +74,20 @@ func startScript(
 		if err != nil {
 			t.Error(err)
 		}
+		awaitGuards()
 		s.outcome <- outcome
 	}()
 	return s
+}
+
+// awaitGuards waits for dismissed guards. One that is past its deadline would take the children of
+// the next test for its job.
+func awaitGuards() {
+	for _, p := range processOf(os.Getpid()).children() {
+		if p.commandLine() == guardName {
+			_, _ = unix.Wait4(p.pid, nil, 0, nil)
+		}
+	}
 }
 
 // line returns the next line of output.
@@ -240,9 +251,9 @@ func TestSignalReachesAnOrphanedStep(t *testing.T) {
 
 // The signal comes from the terminal or from another process, after Run has seen the step.
 func TestStepOutlivesACommandThatIsSignaledDirectly(t *testing.T) {
-	for _, signal := range []syscall.Signal{unix.SIGKILL, unix.SIGHUP} {
+	for _, signal := range []syscall.Signal{unix.SIGKILL, unix.SIGTERM} {
 		t.Run(unix.SignalName(signal), func(t *testing.T) {
-			s := startScript(t, "exec 3<&0; trap 'exit 129' HUP; trap 'echo $$' WINCH; "+
+			s := startScript(t, "exec 3<&0; trap 'exit 143' TERM; trap 'echo $$' WINCH; "+
 				"setsid "+stubborn+" <&3 & wait; wait", 0, newLease().Lease, ignoreLeftovers)
 			step := s.line()
 			s.signals <- unix.SIGWINCH // Run looks for steps before it forwards that
@@ -347,10 +358,10 @@ func wantAlive(t *testing.T, pid int) {
 func ignoreLeftovers(c *Command) { c.IgnoreLeftovers = true }
 
 func TestIgnoreLeftovers(t *testing.T) {
-	s := startScript(t, "sleep 1000 >/dev/null 2>&1 & echo $!; exit 3", 0, newLease().Lease,
+	s := startScript(t, "sleep 1000 >/dev/null 2>&1 & echo $!; exit 129", 0, newLease().Lease,
 		ignoreLeftovers)
 	helper := s.daemon()
-	s.wantEnd(Outcome{Status: 3})
+	s.wantEnd(Outcome{Status: 129})
 	wantAlive(t, helper)
 }
 

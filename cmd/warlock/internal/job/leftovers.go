@@ -33,6 +33,7 @@ func (j *job) checkLeftovers(now time.Time) (next time.Time, found bool) {
 	}
 	j.tree.prune()
 	left := j.tree.members()
+	j.tree.setSteps(left)
 	added := j.tree.add(orphans(left))
 	j.guard.watch(j.tree)
 	if j.termSignal != 0 { // their parents have exited, perhaps without passing it on

@@ -30,10 +30,11 @@ func (j *job) findSteps() {
 	}
 }
 
-// endedBySignal reports whether a command with status s has died of a signal, or says that it has
-// handled one, as a shell does with status 130.
+// endedBySignal reports whether a command with status s has died of a signal, or reports one as a
+// shell does, with 128 + n. Other such statuses are too ambiguous: 129 is a usage error of git.
 func endedBySignal(s unix.WaitStatus) bool {
-	return s.Signaled() || requestsTermination(syscall.Signal(s.ExitStatus()-128))
+	n := syscall.Signal(s.ExitStatus() - 128)
+	return s.Signaled() || n == unix.SIGINT || n == unix.SIGKILL || n == unix.SIGTERM
 }
 
 // setSteps records the other sessions of members. It forgets the kept sessions that are empty,
@@ -53,12 +54,13 @@ func (t *tree) keepSteps() {
 	}
 }
 
-// keepMembers makes the job's processes stay in it, and returns them.
+// keepMembers makes the job's processes stay in it, and returns them. It also keeps the sessions
+// that they may be about to start. Their numbers can be reused, so look again after the signal.
 func (t *tree) keepMembers() []process {
 	members := t.members()
 	for _, p := range members {
 		t.Kept = t.withSession(t.Kept, p.session)
-		t.Kept = t.withSession(t.Kept, p.pid) // it may be about to start one
+		t.Kept = t.withSession(t.Kept, p.pid)
 	}
 	return members
 }

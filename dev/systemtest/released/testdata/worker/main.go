@@ -118,7 +118,8 @@ func lockOnce(k *warlock.Keyed, ledger redis.UniversalClient, name string, write
 		ledger.Eval(ctx, enter, nil, name, writes, token, deadline.UnixMicro()).Err(),
 		ledger.ZRem(ctx, holders, name).Err(),
 	)
-	if lost := unlock(ctx, *id); errors.Is(lost, warlock.ErrLeaseLost) && time.Now().Before(deadline) {
+	lost := unlock(ctx, *id)
+	if errors.Is(lost, warlock.ErrLeaseLost) && time.Now().Before(deadline) {
 		return errors.Join(err, lost)
 	}
 	return err
