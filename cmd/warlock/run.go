@@ -108,10 +108,11 @@ own session, as from setsid(1), and whose parent has exited. If that parent stil
 ran when warlock was signaled, the process stays part of the job.
 
 A signal can also reach the command directly, as Ctrl-C does. warlock notices
-that if the command dies of it, or exits with 130, 137 or 143. Then, and if
-warlock is killed, it also goes by the parents that it saw up to a second
-earlier. All this needs Linux with the usual CONFIG_PROC_CHILDREN. On other
-systems, warlock sees only the command's process group.
+that if the command dies of it, or exits with 130, 137 or 143. It then relies on
+its last look at the job, which is up to a second old. So it may mistake a new
+process for a daemon, or a new daemon for part of the job. The latter can also
+happen if warlock is killed. All this needs Linux with CONFIG_PROC_CHILDREN,
+which is usual. On other systems, warlock sees only the command's process group.
 
 Helpers such as ssh's ControlPersist and git's credential cache can keep the
 locks long after the command. With --release-on-exit, warlock leaves them

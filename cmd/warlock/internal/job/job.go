@@ -20,9 +20,9 @@ func Run(c Command, l Lease, signals chan os.Signal) (Outcome, error) {
 	defer reaping.Unlock()
 
 	j := &job{
-		grace: c.Grace, onLeftovers: c.OnLeftovers, commandOnly: c.SignalCommandOnly,
-		ignoreLeftovers: c.IgnoreLeftovers,
-		lease:           l, signals: signals, children: make(chan os.Signal, 1),
+		grace: c.Grace, onLeftovers: c.OnLeftovers,
+		commandOnly: c.SignalCommandOnly, ignoreLeftovers: c.IgnoreLeftovers,
+		lease: l, signals: signals, children: make(chan os.Signal, 1),
 		terminal: openTerminal(), tree: newTree(), kill: unix.Kill,
 	}
 	defer j.terminal.close()
