@@ -103,6 +103,17 @@ func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) erro
 	}
 }
 
+// A client forgets its idle masters when it meets a new one, which may happen within one call.
+func TestLockAllOnAnIdleMasterAndANewOne(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := warlock.NewKeyed(splitClient(t, s, new(redistest.Link)), "k:", locktest.LongTTL)
+		mustMatch(t, k.Do(t.Context(), "{a}", noWork), nil)
+		time.Sleep(time.Minute)
+		ids := append(taggedIDs("a", 20), "{b}")
+		mustMatch(t, k.DoAll(deadlineIn(t, time.Second), ids, noWork), nil)
+	})
+}
+
 // With a prefix hook on a cluster, untagged keys and WithReplicas fail at once.
 func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
