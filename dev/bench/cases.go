@@ -44,6 +44,8 @@ var (
 		redislockEvery("redislock, 50 ms", 50*ms), detached(rueidisLock)}
 	triers = []library{warlockAcquire, warlockTryDo, warlockMutex("warlock, Mutex"), keyedPeer,
 		redsyncSlow, redislockEvery("redislock", ms), rueidisLock}
+	neighbors = []library{warlockKeyed, redislockEvery("redislock", 16*ms),
+		detached(rueidisRetrying(time.Hour)), bareSet}
 
 	alone = load{clients: 1, goroutines: 1}
 )
@@ -80,6 +82,12 @@ var cases = []benchCase{
 	{"try-half", tryRates(tryLoad{goroutines: 256, keys: 256, halfFree: true})},
 	{"overload", overload(600, overloaded...)},
 	{"storm", overload(2000, overloaded...)},
+	{"neighbor", neighborhood{
+		shortest: 0.5, longest: 1.5, deadline: 5, rate: 300, metric: perSecond,
+	}.compare(neighbors...)},
+	{"patient", neighborhood{
+		shortest: 1, longest: 2.5, deadline: 100, rate: 200, metric: timeTaken,
+	}.compare(neighbors...)},
 	{"quorum", rates(alone, quorums...)},
 	{"distant", func(e env, p plan) (result, error) {
 		distant := startRelay(e.tb, e.servers[2].Addr, e.delay+10*ms)

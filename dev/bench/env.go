@@ -24,6 +24,7 @@ type env struct {
 	ttl        time.Duration
 	window     time.Duration // how long one round measures one library
 	patience   time.Duration // how long a request waits in the overload cases
+	pool       int           // the size of a client's main pool, which is filled; 0 for the default
 	ids        int           // how many IDs the memory case locks
 	quorumOpts []warlock.Option
 }
@@ -47,10 +48,11 @@ func (e *env) startServers() {
 	}
 }
 
-// newRedis returns a go-redis client with default options.
+// newRedis returns a go-redis client with default options, apart from e.pool.
 func (e env) newRedis(addr string) *redis.Client {
-	c := redis.NewClient(&redis.Options{Addr: addr})
+	c := redis.NewClient(&redis.Options{Addr: addr, PoolSize: e.pool})
 	e.tb.Cleanup(func() { _ = c.Close() })
+	redistest.FillPools(e.tb, c, e.pool, 0)
 	return c
 }
 

@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"runtime"
 	"runtime/pprof"
+	"sync"
 	"time"
 )
 
@@ -45,6 +47,7 @@ type series struct {
 type contest struct {
 	metric metric
 	series []*series
+	atOnce bool // they run at the same time, because they share nothing
 }
 
 // ratios returns warlock's advantage over s in each round: above 1, warlock was faster.
@@ -70,17 +73,33 @@ func (c contest) controlWithin(deviation float64) bool {
 // round runs every contender once. The order is random, so that neither a drift in the machine's
 // speed nor the aftermath of one library favors another.
 func (c contest) round() error {
-	for _, i := range rand.Perm(len(c.series)) {
-		s := c.series[i]
-		runtime.GC() // no library pays for the garbage of another
-		labelProfile(s.name)
-		got, err := s.trial()
-		if err != nil {
-			return fmt.Errorf("%s: %w", s.name, err)
+	if c.atOnce {
+		errs := make([]error, len(c.series))
+		var all sync.WaitGroup
+		for i, s := range c.series {
+			all.Go(func() { errs[i] = s.measure() })
 		}
-		s.scores = append(s.scores, got.score)
-		s.waits.add(got.waits)
+		all.Wait()
+		return errors.Join(errs...)
 	}
+	for _, i := range rand.Perm(len(c.series)) {
+		runtime.GC() // no library pays for the garbage of another
+		if err := c.series[i].measure(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measure adds a sample to s.
+func (s *series) measure() error {
+	labelProfile(s.name)
+	got, err := s.trial()
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.name, err)
+	}
+	s.scores = append(s.scores, got.score)
+	s.waits.add(got.waits)
 	return nil
 }
 
@@ -113,10 +132,8 @@ func rates(l load, libs ...library) measureFunc { return compare(perSecond, l.pr
 // function connects the clients of one contender.
 func compare(m metric, prepare func(env, library) trial, libs ...library) measureFunc {
 	return func(e env, p plan) (result, error) {
-		control := libs[0]
-		control.name = "control"
 		c := contest{metric: m}
-		for _, lib := range append([]library{libs[0], control}, libs[1:]...) {
+		for _, lib := range withControl(libs) {
 			labelProfile(lib.name)
 			t := prepare(e, lib)
 			if _, err := t(); err != nil { // fills connection pools and loads scripts
@@ -126,6 +143,13 @@ func compare(m metric, prepare func(env, library) trial, libs ...library) measur
 		}
 		return p.run(c)
 	}
+}
+
+// withControl returns libs in the order of a contest's series.
+func withControl(libs []library) []library {
+	control := libs[0]
+	control.name = "control"
+	return append([]library{libs[0], control}, libs[1:]...)
 }
 
 // labelProfile labels the CPU samples of this goroutine and of those it starts, for -tagfocus.
