@@ -114,6 +114,29 @@ func TestLockAllOnAnIdleMasterAndANewOne(t *testing.T) {
 	})
 }
 
+// Keys with different tags do not merge, so their renewals need pipelines. Those have only the
+// main pool here.
+func TestLeasesOnASlowClusterWithoutAPoolForPipelines(t *testing.T) {
+	redistest.SkipUnlessAllCases(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		node := s.Client(func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 10, -1 })
+		lock := lockWith("Keyed", clusterClientOf(t, s, func(o *redis.ClusterOptions) {
+			o.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) {
+				return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: "a"}}}}, nil
+			}
+			o.NewClient = func(*redis.Options) *redis.Client { return node }
+		}))
+		defer lock.hold(t, 200)()
+		redistest.FillPools(t, node, 10, 0)
+		s.Link.SetNeighbor(func() time.Duration { return 100 * time.Millisecond })
+		defer s.Link.SetNeighbor(nil)
+		callEvery(20*time.Millisecond, 3*staleTTL/2, func(id string) {
+			mustMatch(t, lock(deadlineIn(t, 5*time.Second), id, noWork), nil)
+		})
+	})
+}
+
 // With a prefix hook on a cluster, untagged keys and WithReplicas fail at once.
 func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {

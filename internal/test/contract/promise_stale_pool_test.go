@@ -247,32 +247,53 @@ func TestLeasesOutliveConnectionsBehindHealthyOnes(t *testing.T) {
 // The program's commands and other locks would fill both pools before a request is overdue, and
 // keep them full for longer than the leases last.
 func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
-	const ttl = 3 * time.Second
 	for _, interval := range redistest.SampleFirst(15*time.Millisecond, 4*time.Millisecond) {
-		redistest.AllowPoolWaits(t)
-		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			s.Link.SetDelay(5 * time.Millisecond)
-			client := s.Client(func(o *redis.Options) { o.PoolSize = 10 })
-			var group sync.WaitGroup
-			defer group.Wait()
-			for i := range 30 {
-				m := warlock.NewMutex(client, fmt.Sprint("held:", i), ttl, silently)
-				locktest.Lock(t, m)
-				defer locktest.Unlock(t, m)
-			}
-			redistest.FillPools(t, client, 10, 10)
-			s.Link.Silence()
-			for range 10 {
-				group.Go(func() { client.Get(t.Context(), "cached") })
-			}
-			s.WaitIdle()
-			callEvery(interval, time.Second, func(key string) {
-				err := warlock.Do(deadlineIn(t, 2*time.Second), client, key, ttl, noWork, silently)
-				mustMatch(t, err, nil)
-			})
-			time.Sleep(2 * ttl)
+		t.Run(fmt.Sprint("prompt/", interval), func(t *testing.T) {
+			silenceBusyClient(t, 3*time.Second, interval, 0)
+		})
+		// Slow replies keep more connections busy, and make a request overdue later.
+		t.Run(fmt.Sprint("slow/", interval), func(t *testing.T) {
+			silenceBusyClient(t, 5*time.Second, interval, 2*time.Second)
 		})
 	}
+}
+
+// silenceBusyClient holds locks through a client that begins another call at each interval. Its
+// connections go silent, after Redis has replied slowly for slowFor.
+func silenceBusyClient(t *testing.T, ttl, interval, slowFor time.Duration) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 10 })
+		var group sync.WaitGroup
+		defer group.Wait()
+		for i := range 30 {
+			m := warlock.NewMutex(client, fmt.Sprint("held:", i), ttl, silently)
+			locktest.Lock(t, m)
+			defer locktest.Unlock(t, m)
+		}
+		redistest.FillPools(t, client, 10, 10)
+		if slowFor > 0 {
+			s.Link.SetNeighbor(func() time.Duration { return 100 * time.Millisecond })
+			group.Go(func() {
+				callEvery(interval, slowFor, func(key string) {
+					mustMatch(t, warlock.Do(t.Context(), client, "early"+key, ttl, noWork, silently), nil)
+				})
+			})
+			time.Sleep(slowFor)
+			s.Link.SetNeighbor(nil)
+		}
+		s.Link.Silence()
+		for range 10 {
+			group.Go(func() { client.Get(t.Context(), "cached") })
+		}
+		s.WaitIdle()
+		callEvery(interval, time.Second, func(key string) {
+			err := warlock.Do(deadlineIn(t, 2*time.Second), client, key, ttl, noWork, silently)
+			mustMatch(t, err, nil)
+		})
+		time.Sleep(2 * ttl)
+	})
 }
 
 // The program keeps all its connections busy with reads, which a former master answers.
