@@ -5,7 +5,8 @@
 -- first. It lasts until the leases would have ended. It has room for over 60 IDs, so that a
 -- program that releases every lease by ID does not fill the server.
 --
--- Uses: extend require_master
+-- Uses: LOCK WAITERS call_or_nil extend int require_master
+-- Defines: RELEASED RELEASED_LENGTH entry record_release_by_id was_released_by_id
 
 local RELEASED, RELEASED_LENGTH = 'released', 4096
 

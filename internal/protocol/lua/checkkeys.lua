@@ -7,6 +7,7 @@
 -- later. Only joined keys are longer than 20 bytes; tonumber would be slower.
 --
 -- Uses: EXPECTED_KEYS
+-- Defines: length
 
 local length = 0
 for i = 1, #KEYS do

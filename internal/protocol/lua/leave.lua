@@ -4,7 +4,9 @@
 -- some readers have left. The first two live waiters are then woken, so that one
 -- retries in time even if the other crashes. If one leaves, the next is woken.
 --
--- Uses: ID delete_shared expire_with_shares live_waiter remove wake
+-- Uses: ID LOCK QUEUE READERS call_or_nil delete_shared expire_with_shares live_waiter
+-- Uses: remove wake
+-- Defines: MAX_RETRY_DELAY leave wake_early
 
 -- Removes ID's share or, if it has none, removes ID from the queue. Reports
 -- whether ID had an unexpired share, and whether other shares remain.

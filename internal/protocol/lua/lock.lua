@@ -18,6 +18,9 @@
 --  1. Scripts check the range of every number that they read from a key.
 --  2. A marker only means that the lock is shared if the readers set is not empty.
 --  3. The readers set is ignored unless the lock's value is a marker.
+--
+-- Defines: ARGV DB DEADLINES EXPECTED_KEYS FENCE FENCE_LIFETIME KEYS LOCK MAX_HOLDER
+-- Defines: PERMIT_MARKER PERMIT_TOKENS QUEUE READERS READ_MARKER WAITERS argc redis
 
 local redis, KEYS, ARGV = redis, KEYS, ARGV -- locals are faster
 local argc = #ARGV

@@ -12,8 +12,12 @@
 --  5. A waiter that is leaving when its turn comes (see waiters.lua) moves to the
 --     end of the queue, unless even the waiter with the latest deadline is leaving.
 --
--- Uses: ID add_share drop_dead hand_off_time has_token live_waiter next_token
---   notify remove revoke wake
+-- Uses: DEADLINES FENCE_LIFETIME ID LOCK MAX_DROPPED MAX_EXACT MAX_GRANTED
+-- Uses: PERMIT_MARKER QUEUE READERS READ_MARKER SMALL_BATCH WAITERS add_share
+-- Uses: call_or_nil drop_dead hand_off_time has_token int live_waiter next_token notify
+-- Uses: remove revoke wake
+-- Defines: BATCH_COST budget can_join grant hand_off last_dropped marker_for
+-- Defines: next_waiter pass_over tokenless wake_one
 
 -- Dropping a batch of dead waiters is about as much work as dropping this many singly.
 local BATCH_COST = 16

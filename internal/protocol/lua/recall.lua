@@ -6,7 +6,9 @@
 --  2. A request that does not queue (TryLock) notifies it and retries shortly.
 --     The holder either releases the lock or runs inuse.lua.
 --
--- Uses: IN_USE IS_READER NOW ROUND ahead notify position refuse wake
+-- Uses: IN_USE IS_READER LOCK MAX_HOLDER MAX_NOTIFIED NOW QUEUE READERS READ_MARKER
+-- Uses: ROUND WAITERS ahead call_or_nil has_flag notify position refuse wake
+-- Defines: RECALLED notify_readers recall_idle refuse_and_recall
 
 local RECALLED = 2 -- see server/acquire.lua
 

@@ -1,4 +1,8 @@
 -- util.lua has the constants and helpers that most scripts need.
+--
+-- Uses: FENCE
+-- Defines: MAX_DROPPED MAX_EXACT MAX_GRANTED MAX_NOTIFIED MAX_TTL SMALL_BATCH
+-- Defines: call_or_nil fence_value has_flag int
 
 -- 2^53, below which Lua numbers are exact integers, and one year in ms.
 local MAX_EXACT = 9007199254740992

@@ -2,7 +2,8 @@
 -- it names another writer, unless that may be retaining the lock (see recall.lua).
 -- The pattern is a cheap form of has_flag: the general path handles its false matches.
 --
--- Uses: ID holder
+-- Uses: ID MAX_HOLDER PERMIT_MARKER READ_MARKER holder
+-- Defines: other_writer
 
 -- If the GET has failed, the general path reports that where it matters.
 if holder and type(holder) == 'table' then

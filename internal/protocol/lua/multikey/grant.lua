@@ -7,7 +7,8 @@
 -- resharding, would count for as long as the lock is in use. The last token must be
 -- recent too, because the expiry of a longer lease's fence says nothing about its age.
 --
--- Uses: NOW
+-- Uses: FENCE LOCK NOW QUEUE
+-- Defines: MAX_AGE grant now
 
 -- What counts as recent (ms). The TTL is a limit too, so that the fence still
 -- outlives its token by FENCE_LIFETIME.

@@ -2,7 +2,9 @@
 -- exclude a try. It leaves the lock to contend.lua if a share has expired, or if
 -- there may be a waiter to serve or a retained lock to recall.
 --
--- Uses: ID MARKER NOW RESERVE holder waiting
+-- Uses: ID LOCK MARKER MAX_HOLDER NOW PERMIT_MARKER PERMIT_TOKENS QUEUE READERS RESERVE
+-- Uses: holder waiting
+-- Defines: full permits
 
 local permits = holder == PERMIT_MARKER and MARKER == holder and redis.call('ZCARD', READERS)
 local full = permits and permits >= RESERVE - PERMIT_TOKENS and

@@ -1,6 +1,7 @@
 -- server/token.lua issues fencing tokens on a single server, from its clock.
 --
--- Uses: NOW
+-- Uses: FENCE MAX_EXACT NOW int
+-- Defines: hand_off_time has_token next_token
 
 -- Returns the next fencing token, max(NOW, last token + 1), and updates the
 -- fence. The token and all arguments are strings.

@@ -1,4 +1,6 @@
 -- voter/covers.lua compares two epoch records (see epoch.lua). At least one must be valid.
+--
+-- Defines: covers
 
 -- Reports whether record has the same run ID and quarantine as other, and at least its TTL.
 local function covers(record, other)
