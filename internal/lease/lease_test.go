@@ -66,9 +66,7 @@ func start(t *testing.T, renewFor time.Duration, replies ...reply) (*lease.Lease
 	l, s := new(lease.Lease), &server{replies: replies}
 	clock := lease.RealClock
 	config := &lease.Config{Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewFor}
-	if err := l.Start(config, s, time.Now()); err != nil {
-		t.Fatal(err)
-	}
+	l.Start(config, s, time.Now())
 	t.Cleanup(func() { _ = l.Release() })
 	return l, s
 }
@@ -144,14 +142,15 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 			_, err := l.Extend(t.Context(), ttl)
 			return err
 		},
-		"Start": func(*lease.Lease) error {
-			return new(lease.Lease).Start(config, s, clock.Now().Add(-valid))
+		"CheckInTime": func(*lease.Lease) error { return config.CheckInTime(clock.Now().Add(-valid)) },
+		"a late Start": func(*lease.Lease) error {
+			late := new(lease.Lease)
+			late.Start(config, s, clock.Now().Add(-valid))
+			return late.Err()
 		},
 	} {
 		l := new(lease.Lease)
-		if err := l.Start(config, s, clock.Now()); err != nil {
-			t.Fatal(err)
-		}
+		l.Start(config, s, clock.Now())
 		clock.Advance(valid)
 		if err := call(l); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("%s at the deadline: %v, want ErrLost", name, err)
