@@ -143,6 +143,14 @@ func (s *section) stillHeld() iter.Seq[*Hold] {
 	}
 }
 
+// anyHeld returns the first hold of stillHeld, or nil. s may be nil.
+func (s *section) anyHeld() *Hold {
+	for h := range s.stillHeld() {
+		return h
+	}
+	return nil
+}
+
 // holdsID reports whether s or an outer section holds a lock under id. s may be nil.
 func (s *section) holdsID(id string) bool {
 	for h := range s.stillHeld() {
