@@ -103,7 +103,9 @@ type fakeOwner struct {
 	outages  []time.Duration
 }
 
-func (o *fakeOwner) DemandLocked() Demand { return Demand{Mode: protocol.Write, Queue: true} }
+func (o *fakeOwner) DemandLocked() Demand {
+	return Demand{Mode: protocol.Write, Queue: true, Waits: new(Waits)}
+}
 
 func (o *fakeOwner) OnOutcomeLocked(_ context.Context, outcome Outcome) {
 	o.outcomes = append(o.outcomes, outcome)
@@ -158,8 +160,8 @@ func (*fakeRedis) Disown(string)                 {}
 
 // A fakeSubscriber is always active, and promises a notification for each grant.
 type fakeSubscriber struct {
-	Subscriber // the tests need no other method
-	ids        int
+	notify.Source // the tests need no other method
+	ids           int
 }
 
 func (s *fakeSubscriber) NewID(string) (id, channel string) {

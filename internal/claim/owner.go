@@ -48,16 +48,9 @@ type Demand struct {
 	Position int64 // where the first request joins it, or 0 for the end
 	Behind   bool  // another claim of the owner is ahead there, so this one need not poll
 
-	Wait     Span // of the call that gives up last
-	Unwanted bool // all calls have left, so the request is not sent, or not again
-}
-
-// A Span is the time for which the last of some calls may wait, in real time. The zero value means
-// no limit.
-type Span struct {
-	End      time.Time
-	Length   time.Duration // 0 if the calls are tries
-	FirstEnd time.Time     // of the first of the waits that have overlapped
+	Waits    *Waits    // of the calls that the place serves; not nil
+	TryEnd   time.Time // if only tries need the reply: when the last gives up, in real time
+	Unwanted bool      // all calls have left, so the request is not sent, or not again
 }
 
 // An Outcome is what has become of a request.

@@ -39,7 +39,7 @@ func (c *Claim) waitLocked(next outlook) {
 	d := c.owner.DemandLocked()
 	c.mustPoll = !next.willNotify || !c.cfg.Group.Subscriber.Active() || c.cfg.RetryInterval > 0
 	c.slowed = c.mustPoll && d.Behind
-	c.retryAfterLocked(c.retryDelayLocked(next), d.Wait)
+	c.retryAfterLocked(c.retryDelayLocked(next), d.Waits.last())
 	c.processSignalsLocked()
 }
 
@@ -62,7 +62,7 @@ func (c *Claim) retryDelayLocked(next outlook) time.Duration {
 }
 
 // retryAfterLocked schedules the next request after delay, or earlier if the place needs that.
-func (c *Claim) retryAfterLocked(delay time.Duration, wait Span) {
+func (c *Claim) retryAfterLocked(delay time.Duration, wait span) {
 	clock := c.cfg.Lease.Clock
 	c.retryAt = clock.Now().Add(delay)
 	next := c.placeDelayLocked(delay, wait)
@@ -121,7 +121,7 @@ func (c *Claim) UpdateLocked() {
 		c.signaled = true
 		c.processSignalsLocked()
 	default:
-		c.extendPlaceLocked(d.Wait)
+		c.extendPlaceLocked(d.Waits.last())
 	}
 }
 

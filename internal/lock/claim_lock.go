@@ -33,11 +33,11 @@ func (l *Lock) DemandLocked() claim.Demand {
 	s := &l.state
 	d := claim.Demand{
 		Mode: s.claim.mode, Reserve: l.tokensToReserveLocked(), Retain: l.retains,
-		Contended: l.last.contended, Queue: s.claim.queued, Wait: s.waiters.limit.last(),
+		Contended: l.last.contended, Queue: s.claim.queued, Waits: &s.waiters.waits,
 		Unwanted: s.waiters.len == 0,
 	}
 	if s.waiters.len > 0 && s.onlyTries() {
-		d.Wait.End = s.waiters.last.end
+		d.TryEnd = s.waiters.last.end
 	}
 	return d
 }
@@ -87,7 +87,7 @@ func (l *Lock) OnOutcomeLocked(ctx context.Context, o claim.Outcome) {
 	}
 	sender := l.sender
 	l.sender = nil // it sends no further request
-	l.start(context.Background(), l.applyLocked(context.Background(), do))
+	l.performLocked(context.Background(), do)
 	l.endSendingLocked(sender)
 }
 

@@ -25,7 +25,7 @@ func (p *permit) DemandLocked() claim.Demand {
 	g := p.gate
 	d := claim.Demand{
 		Mode: g.mode, Contended: p.last.contended, Queue: p.try == nil,
-		Behind: p != g.permits.oldest(queued), Wait: g.waiters.limit.last(),
+		Behind: p != g.permits.oldest(queued), Waits: &g.waiters.waits,
 		Unwanted: p.state == ending,
 	}
 	if g.mode == Permit {
@@ -33,7 +33,7 @@ func (p *permit) DemandLocked() claim.Demand {
 		d.Reserve = protocol.PermitTokens
 	}
 	if p.try != nil {
-		d.Wait = claim.Span{End: p.try.end}
+		d.TryEnd = p.try.end
 	}
 	if p.followUps != nil {
 		d.Position = p.followUps.position
@@ -202,8 +202,6 @@ func (p *permit) OnSignal(id string, s notify.Signal) {
 	})
 	if granted != nil {
 		granted.lock.OnSignal(id, s)
-	} else {
-		p.gate.parent.DropIfUnused()
 	}
 }
 

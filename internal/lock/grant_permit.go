@@ -21,8 +21,7 @@ func (p *permit) startGrantLocked(granted *claim.Grant, w *waiter) (r result) {
 	defer l.mu.Unlock()
 	p.grant = l.newGrantLocked(granted, g.mode, w)
 	if w == nil {
-		ctx := context.Background()
-		l.start(ctx, l.applyLocked(ctx, l.state.onGranted(p.grant, nil)))
+		l.performLocked(context.Background(), l.state.onGranted(p.grant, nil))
 		return r
 	}
 	l.state.onAdopted(p.grant)
@@ -31,10 +30,7 @@ func (p *permit) startGrantLocked(granted *claim.Grant, w *waiter) (r result) {
 	return r
 }
 
-// afterEvent is called after each background event of the grant's Lock.
-func (p *permit) afterEvent() { p.gate.locked(p.updateLocked) }
-
-// updateLocked moves p if its lease or its release has ended.
+// updateLocked follows each event of the grant's Lock. It moves p if the lease or release is over.
 func (p *permit) updateLocked() {
 	l := p.grant.lock
 	switch p.state {

@@ -9,6 +9,18 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
+// A Source delivers signals to IDs. It is a [Subscriber], which documents the methods, or package
+// quorum's combination of one for each server.
+type Source interface {
+	NewID(label string) (id, channel string)
+	PublishChecked(err error)
+	Active() bool
+	Subscription() (number int64, check bool)
+	TakeErr() error
+	KeepActive(lock Prober, d time.Duration)
+	Register(id string, to Listener) Registration
+}
+
 // A Registration delivers the signals for one ID, while it waits and while it holds.
 // Package quorum has a second implementation, which combines one for each server.
 type Registration interface {

@@ -18,7 +18,7 @@ import (
 // If the process would be notified of other waiters, both limits count from the
 // first notification. For readers that is so if the subscriber was active before
 // Redis reported an empty queue. Otherwise a reader that arrives more than
-// HandOffTime after that report triggers a new check (see readers.go).
+// HandOffTime after that report triggers a new check (see grant_readers.go).
 //
 // A pinned hold is not handed off, because others may know its ID. Neither is a
 // lease without renewal, because each holder must get a full TTL.

@@ -157,7 +157,7 @@ func (r reporter) longWait(wait *longWait) {
 			"this is a deadlock if the holder waits for that lock"
 	)
 	holder := wait.holder.Holder
-	own, _ := r.cfg.group.subscriber.NewID("")
+	own, _ := r.cfg.group.claims.Subscriber.NewID("")
 	switch {
 	case protocol.IsData(holder, wait.holder.Remaining):
 		r.warnOfWait(stuck, "data that is not a lock", wait.waited)

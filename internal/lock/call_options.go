@@ -13,6 +13,16 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
+// A Mode is the kind of access that a holder has.
+type Mode = protocol.Mode
+
+// The modes.
+const (
+	Write  = protocol.Write
+	Read   = protocol.Read
+	Permit = protocol.Permit
+)
+
 // The minimum TTL leaves room for a round trip, a renewal and lease.Margin. The
 // maximum keeps time arithmetic from overflowing, here and in the scripts.
 const (
@@ -84,6 +94,14 @@ type CallOptions struct {
 	mayExpire bool // the holder need not release the lock
 }
 
+// attempts returns how many attempts a call may make, or 0 if it waits in the queue.
+func (m MaxWait) attempts(o *CallOptions) int {
+	if m == NoWait {
+		return 1
+	}
+	return o.Attempts
+}
+
 func (o *CallOptions) observed() bool { return len(o.Observers) > 0 }
 
 // currentLogger returns o.Logger, or else the current default logger.
@@ -115,3 +133,11 @@ func CheckTTL(key string, ttl time.Duration) error {
 	}
 	return nil
 }
+
+// A scope says who is meant to end a hold.
+type scope uint8
+
+const (
+	unscoped scope = iota // any goroutine, by Unlock
+	scoped                // the Do, TryDo, DoAll or LockAll that took it
+)

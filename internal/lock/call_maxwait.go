@@ -3,8 +3,6 @@ package lock
 import (
 	"context"
 	"time"
-
-	"github.com/warlock-go/warlock/internal/claim"
 )
 
 // A MaxWait limits how long a call waits for a lock. It is positive, or one of the constants.
@@ -23,52 +21,10 @@ func NewMaxWait(d time.Duration) MaxWait {
 	return MaxWait(d)
 }
 
-// attempts returns how many attempts a call may make, or 0 if it waits in the queue.
-func (m MaxWait) attempts(o *CallOptions) int {
-	if m == NoWait {
-		return 1
-	}
-	return o.Attempts
-}
-
-// NoWait leaves its attempt noWaitTimeout, and up to as much again for noWaitRoundTrips. Replacing
-// silent TLS connections takes about 0.7 s and 13 round trips, so that fits if a round trip takes
-// under 100 ms.
-const (
-	noWaitTimeout    = time.Second
-	noWaitRoundTrips = 15
-)
-
-// tryTimeout returns attemptTimeout, limited by MaxWait. A try waits only for Redis, so this is
-// real time.
-func (c caller) tryTimeout() time.Duration {
-	timeout := c.attemptTimeout()
-	switch c.maxWait {
-	case noLimit:
-		return timeout
-	case NoWait:
-		trips := min(noWaitRoundTrips*c.cfg.group.acquireLatency(), noWaitTimeout)
-		return min(timeout, noWaitTimeout+trips+c.cfg.silentServerWait)
-	}
-	return min(timeout, time.Duration(c.maxWait))
-}
-
 // A maxWaitError is the cause of a context that MaxWait has canceled.
 type maxWaitError time.Duration
 
 func (e maxWaitError) Error() string { return "wait timed out after " + time.Duration(e).String() }
-
-// mayStart reports whether w's context has not ended. If MaxWait has ended it, w has had no time
-// to ask, and must not report a busy lock.
-func (w *waiter) mayStart() bool {
-	if w.ctx.Err() == nil {
-		return true
-	}
-	if _, timedOut := context.Cause(w.ctx).(maxWaitError); timedOut {
-		w.result.err = claim.ErrCutShort
-	}
-	return false
-}
 
 // A maxWaitContext is a context that MaxWait cancels. Its Deadline method does not say so, because
 // go-redis would then close the connection of a request in flight.
@@ -120,4 +76,22 @@ func (g *group) withMaxWait(
 			close(stopped)
 		}
 	}
+}
+
+// A reason is why a request is withdrawn. It decides how long a call waits for that.
+type reason uint8
+
+const (
+	unneeded reason = iota // for example, because the call has timed out
+	canceled               // by the program, which may be about to exit
+
+	reasons
+)
+
+// reasonOf returns the reason of a call under ctx that gives up.
+func reasonOf(ctx context.Context) reason {
+	if _, maxWait := context.Cause(ctx).(maxWaitError); ctx.Err() == context.Canceled && !maxWait {
+		return canceled
+	}
+	return unneeded
 }

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -9,8 +10,46 @@ import (
 	"github.com/warlock-go/warlock/internal/lazyctx"
 )
 
-// A policy decides how often to call caller.acquire, and which error to return.
-type policy func(c caller, w *waiter) (*Hold, error)
+func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
+	ctx, stop := c.cfg.group.withMaxWait(ctx, c.maxWait)
+	defer stop()
+	p := waitInQueue
+	if c.maxWait.attempts(c.opts) > 0 {
+		p = tryRepeatedly
+	}
+	h, err := c.call(ctx, mode, p)
+	return h, repanic(err)
+}
+
+// tryLock makes one attempt. It returns nil, nil if the lock is busy.
+func (c caller) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
+	if !c.opts.observed() && c.queue.refuses(mode) && ctx.Err() == nil {
+		return nil, nil
+	}
+	h, err := c.call(ctx, mode, tryOnce)
+	return h, repanic(err)
+}
+
+// tryOrExplain is tryLock, but returns ErrNotAcquired and the holder if the lock is busy.
+func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
+	h, w, err := c.tryWithWaiter(ctx, mode, tryOnce)
+	if h != nil || err != nil {
+		return h, repanic(err)
+	}
+	refused := refusedError{op: opNames[mode].lock, key: c.backend.Key()}
+	return nil, c.withHolder(refused, w)
+}
+
+// tryWithWaiter makes one attempt with p. If that fails, the waiter says why.
+func (c caller) tryWithWaiter(
+	ctx context.Context, mode Mode, p policy,
+) (h *Hold, try *waiter, err error) {
+	h, err = c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
+		try = w
+		return p(c, w)
+	})
+	return h, try, err
+}
 
 // waitInQueue waits until w has the lock, its context is done, or an error is permanent.
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
@@ -116,6 +155,28 @@ func (c caller) sharedAttempt(w *waiter) (locked bool) {
 	return locked
 }
 
+// NoWait leaves its attempt noWaitTimeout, and up to as much again for noWaitRoundTrips. Replacing
+// silent TLS connections takes about 0.7 s and 13 round trips, so that fits if a round trip takes
+// under 100 ms.
+const (
+	noWaitTimeout    = time.Second
+	noWaitRoundTrips = 15
+)
+
+// tryTimeout returns attemptTimeout, limited by MaxWait. A try waits only for Redis, so this is
+// real time.
+func (c caller) tryTimeout() time.Duration {
+	timeout := c.attemptTimeout()
+	switch c.maxWait {
+	case noLimit:
+		return timeout
+	case NoWait:
+		trips := min(noWaitRoundTrips*c.cfg.group.acquireLatency(), noWaitTimeout)
+		return min(timeout, noWaitTimeout+trips+c.cfg.silentServerWait)
+	}
+	return min(timeout, time.Duration(c.maxWait))
+}
+
 // attemptTimeout returns replyTimeout, unless the attempt may have to wait for another's reply
 // before its own, and Redis is too far away for both to arrive in that time.
 func (c caller) attemptTimeout() time.Duration {
@@ -146,4 +207,16 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 		w.result.err = claim.ErrNoReply
 	}
 	return locked
+}
+
+// mayStart reports whether w's context has not ended. If MaxWait has ended it, w has had no time
+// to ask, and must not report a busy lock.
+func (w *waiter) mayStart() bool {
+	if w.ctx.Err() == nil {
+		return true
+	}
+	if _, timedOut := context.Cause(w.ctx).(maxWaitError); timedOut {
+		w.result.err = claim.ErrCutShort
+	}
+	return false
 }

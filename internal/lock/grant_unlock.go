@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/guard"
@@ -55,20 +54,6 @@ func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Dura
 	return err
 }
 
-// Unlock unlocks l. It panics if l is not locked, and logs any other error.
-func (l *Lock) Unlock(mode Mode) {
-	l.checkInitialized()
-	err := repanic(l.unlock(context.Background(), nil, mode, unlockTimeout))
-	l.reporter().unlocked(opNames[mode].unlockMethod, err)
-}
-
-// UnlockContext is like Unlock, but returns errors and waits for releaseTimeout.
-func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
-	l.checkInitialized()
-	ctx = OrBackground(ctx)
-	return repanic(l.unlock(ctx, nil, mode, l.cfg.releaseTimeout(ctx)))
-}
-
 const (
 	// unlockTimeout bounds the wait of an unlock that only logs its error.
 	unlockTimeout = time.Second
@@ -94,22 +79,6 @@ func OrBackground(ctx context.Context) context.Context {
 	return ctx
 }
 
-// UnlockNoPanic is Unlock for a writer, but returns errors, including a hook's panic.
-func (l *Lock) UnlockNoPanic(ctx context.Context) error {
-	return l.unlock(ctx, nil, Write, unlockTimeout)
-}
-
-// Rollback is UnlockContext for a writer that never used the lock. It skips MinHold, and
-// returns a hook's panic as an error.
-func (l *Lock) Rollback(ctx context.Context) error {
-	l.locked(func() {
-		if l.state.hasWriter() {
-			l.state.grant.uses--
-		}
-	})
-	return l.unlock(ctx, nil, Write, l.cfg.releaseTimeout(ctx))
-}
-
 // unlock ends h. If the holder has unlocked it by other means, it ends the current hold instead,
 // unless that is scoped. A permit and the hold of a call by key have no other means.
 func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
@@ -133,48 +102,6 @@ func (h *Hold) Release(ctx context.Context) error {
 }
 
 var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
-
-// expire cleans up after h, whose lease has ended, if its holder need not release it. It sends
-// nothing to Redis, because another process may have extended the lease by its ID.
-func (h *Hold) expire() {
-	if h.released.Load() {
-		return
-	}
-	g := h.grant
-	g.disown()
-	h.values.Store(nil)
-	var ended endedHold
-	g.lock.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
-	err := g.lease.Err()
-	if ended.reporter.opts.isNormalExpiry(err) {
-		err = nil
-	}
-	ended.emitReleased(context.Background(), err)
-}
-
-// discardHold unlocks in the background for a waiter that was served but will
-// not use the lock. The channel is closed when that is done.
-func (w *waiter) discardHold() <-chan struct{} {
-	h := w.result.hold
-	done := make(chan struct{})
-	g := h.grant
-	l := h.grant.lock
-	l.locked(func() {
-		g.uses--
-		if w.opts.observed() && !w.observed.acquired { // no Acquired event, so no Released
-			g.holdStarts = slices.Insert(g.holdStarts, 0, time.Time{})
-		}
-	})
-	go func() {
-		defer close(done)
-		err := l.unlock(context.Background(), h, g.mode, unlockTimeout)
-		if err != nil && !errors.Is(err, ErrLeaseLost) {
-			l.reporterFor(w.opts).cleanupFailed("background", err)
-		}
-		l.afterEvent()
-	}()
-	return done
-}
 
 // An endedHold describes one goroutine's hold when it ends.
 type endedHold struct {
@@ -235,4 +162,43 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 		return g
 	}
 	return nil
+}
+
+// notHeldError returns the error for an unlock that has found no hold in the given mode.
+func (l *Lock) notHeldError(mode Mode) error {
+	err := errUnlocked[mode]
+	switch {
+	case mode == Write && l.Held(Read) != nil:
+		err = errReadLocked
+	case mode == Read && l.Held(Write) != nil:
+		err = errWriteLocked
+	}
+	return l.backend.WrapError(opNames[mode].unlock, err)
+}
+
+// emitReleased emits Released, preceded by Lost if err reveals an unreported loss.
+// It emits nothing for a hold that had no Acquired event.
+func (ended endedHold) emitReleased(ctx context.Context, err error) {
+	if ended.start.IsZero() {
+		return
+	}
+	if errors.Is(err, ErrLeaseLost) && !ended.reporter.opts.isNormalExpiry(err) {
+		ended.emitLost(err)
+	}
+	ended.reporter.emit(ctx, ended.event(Released, err))
+}
+
+// emitLost emits Lost, once per hold.
+func (ended endedHold) emitLost(err error) {
+	if !ended.hold.lossReported.Swap(true) {
+		ended.reporter.emitIsolated(ended.event(Lost, err))
+	}
+}
+
+func (ended endedHold) event(kind EventKind, err error) Event {
+	e := Event{Kind: kind, Mode: ended.hold.grant.mode, Fence: ended.hold.token, Err: err}
+	if !ended.start.IsZero() {
+		e.Held = ended.reporter.cfg.clock.Since(ended.start)
+	}
+	return e
 }

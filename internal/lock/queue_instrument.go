@@ -30,11 +30,3 @@ func instrument(o *Options, ttl time.Duration, clients ...driver.Redis) Hooks {
 	}
 	return Instrument(o, ttl, slices.Clone(clients)) // so that clients does not escape
 }
-
-// track marks the start of work that must finish before a fake clock advances.
-func (g *group) track() (done func()) {
-	if g.hooks.Track == nil {
-		return func() {}
-	}
-	return g.hooks.Track()
-}

@@ -9,7 +9,18 @@ import (
 	"github.com/warlock-go/warlock/internal/busy"
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
+)
+
+// The sentinel errors, which package warlock exports and documents.
+var (
+	ErrNotHeld     = protocol.ErrNotHeld
+	ErrUnavailable = protocol.ErrUnavailable
+	ErrNotDurable  = protocol.ErrNotDurable
+	ErrBadKey      = protocol.ErrBadKey
+	ErrLeaseLost   = lease.ErrLost
+	ErrNotAcquired = errors.New("warlock: lock not acquired")
 )
 
 // opNames has the names of each mode's operations in errors, and its methods in the log.
@@ -37,18 +48,6 @@ var (
 	errWriteLocked = fmt.Errorf(
 		"%w: read-unlock of a mutex that is write-locked: use Unlock after Lock", ErrNotHeld)
 )
-
-// notHeldError returns the error for an unlock that has found no hold in the given mode.
-func (l *Lock) notHeldError(mode Mode) error {
-	err := errUnlocked[mode]
-	switch {
-	case mode == Write && l.Held(Read) != nil:
-		err = errReadLocked
-	case mode == Read && l.Held(Write) != nil:
-		err = errWriteLocked
-	}
-	return l.backend.WrapError(opNames[mode].unlock, err)
-}
 
 var (
 	errNilContext = errors.New("warlock: nil Context")
@@ -195,4 +194,11 @@ func CallWithContext(ctx context.Context, b backend, op string, f func() error) 
 		return noReplyError(ctx, b, op, start)
 	}
 	return b.WrapError(op, repanic(err))
+}
+
+// repanic returns err, unless it wraps the panic of a client hook. Such a panic
+// travels as an error until the call has cleaned up, and resumes here.
+func repanic(err error) error {
+	guard.Repanic(err)
+	return err
 }

@@ -26,7 +26,7 @@ import (
 //     subscriber that disconnects signals all IDs, which recalls all idle grants.
 //  2. A recall may arrive before the reply, twice, or after the release. It is
 //     recorded in the claim, or in grant.wanted. A recalled grant is
-//     released when no local writer waits, or when its turn ends (handoff.go).
+//     released when no local writer waits, or when its turn ends (grant_handoff.go).
 //  3. An idle grant is renewed only if it was used since the last renewal, and
 //     is released after maxIdle in any case.
 //  4. A recall may be lost. So a renewal that finds waiters counts as one, and
@@ -53,11 +53,6 @@ func (g *grant) isRecallable() bool { return g.retention != nil }
 
 func (g *grant) isIdle() bool { return g.isRecallable() && g.retention.idle }
 
-func (c *config) mayRetain() bool { return c.Retention > 0 && !c.NoRenewal && c.MinHold == 0 }
-
-// maxIdle returns how long a grant may stay idle.
-func (c *config) maxIdle() time.Duration { return min(c.Retention, 2*c.ttl/3) }
-
 // shouldRetainLocked reports whether a new claim should use a retaining ID.
 func (l *Lock) shouldRetainLocked() bool {
 	cfg := l.cfg
@@ -71,7 +66,7 @@ func (g *grant) retainLocked(now time.Time) bool {
 	if !g.knownUnwanted() {
 		return false
 	}
-	current := g.mode == Write || g.subscribed && !g.needsCheck && cfg.group.subscriber.Active()
+	current := g.mode == Write || g.subscribed && !g.needsCheck && g.lock.subscriber().Active()
 	if s.tried || !current || !g.nextHold(now) {
 		return false
 	}
@@ -263,4 +258,45 @@ func (l *Lock) IdleSince() (since time.Time, yields bool) {
 		return g.retention.idleSince, true
 	}
 	return since, l.state.releasing > 0
+}
+
+// RetentionStats is the history of a key that decides whether retaining it pays off.
+type RetentionStats struct {
+	lastUsed    time.Time // when this process last released it, or zero
+	cooldownEnd time.Time // it is not retained before then
+	cooldown    time.Duration
+}
+
+const (
+	// The cooldown after a recall doubles from minCooldown to maxCooldown.
+	minCooldown = 10 * time.Millisecond
+	maxCooldown = 10 * time.Second
+
+	// minReuses is how often a grant must be reused to make up for its recall,
+	// which costs another process about as much as one reuse saves.
+	minReuses = 4
+)
+
+// worthwhile reports whether the key is not cooling down, and was used so
+// recently that a retained grant would still be there.
+func (s *RetentionStats) worthwhile(now time.Time, maxIdle time.Duration) bool {
+	return !s.lastUsed.IsZero() && now.Sub(s.lastUsed) < maxIdle && !now.Before(s.cooldownEnd)
+}
+
+// onRecalled records the release of a grant that another process wanted.
+func (s *RetentionStats) onRecalled(now time.Time, reuses int) {
+	s.lastUsed = now
+	switch {
+	case reuses >= minReuses:
+		s.cooldown /= 2
+	case !now.Before(s.cooldownEnd):
+		s.cooldown = min(max(2*s.cooldown, minCooldown), maxCooldown)
+		s.cooldownEnd = now.Add(s.cooldown)
+	}
+}
+
+// onExpired records the release of an idle grant that nobody recalled.
+func (s *RetentionStats) onExpired(now time.Time) {
+	s.lastUsed = now
+	s.cooldown /= 2
 }

@@ -32,15 +32,14 @@ type group struct {
 	prefix   string        // what the keys of a Keyed start with, and otherwise ""
 	created  *clockReading // nil if clock is RealClock
 
-	queues *refmap.Map[queueKey, caller] // for Acquire (see bykey.go), and otherwise nil
+	queues *refmap.Map[queueKey, caller] // for Acquire (see call_bykey.go), and otherwise nil
 
 	// These belong to the store's client or quorum.
-	subscriber subscriber
 	releases   *cleanup.ReleaseQueue
 	logLimiter *lograte.Limiter
 	tries      *busy.Tries // nil on a quorum
 
-	claims     claim.Group
+	claims     claim.Group // has the subscriber
 	idleGrants atomic.Int64
 	lastConfig atomic.Pointer[config] // most calls of Acquire need the same as the call before
 }
@@ -71,11 +70,10 @@ func newGroup(clock clockwork.Clock, hooks Hooks, b batching) *group {
 func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := newGroup(clock, hooks, b)
 	g.store = &serverStore{sender: g.newSender(c.direct), permissions: c.permissions}
-	g.subscriber = c.subscriber()
+	g.claims.Subscriber = c.subscriber()
 	g.releases = &c.releases
 	g.logLimiter = &c.logLimiter
 	g.tries = &c.tries
-	g.claims.Subscriber = g.subscriber
 	g.claims.Latency = c.lastAcquireLatency
 	return g
 }
@@ -84,10 +82,9 @@ func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *
 func newQuorumGroup(q *quorum.Quorum, clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := newGroup(clock, hooks, b)
 	g.store = &quorumStore{quorum: q, senders: q.Senders(g.newSender)}
-	g.subscriber = q.Subscriber()
+	g.claims.Subscriber = q.Subscriber()
 	g.releases = &q.Releases
 	g.logLimiter = &q.Log
-	g.claims.Subscriber = g.subscriber
 	g.claims.Latency = &q.LastAcquireLatency
 	g.claims.OnQuorum = true
 	return g
@@ -157,4 +154,35 @@ func (g *group) mustOpen(name, key string, ttl time.Duration, s Settings) (*conf
 		panic(err)
 	}
 	return cfg, b
+}
+
+// track marks the start of work that must finish before a fake clock advances.
+func (g *group) track() (done func()) {
+	if g.hooks.Track == nil {
+		return func() {}
+	}
+	return g.hooks.Track()
+}
+
+// A clockReading is one instant, on an injected clock and in real time.
+type clockReading struct{ own, real time.Time }
+
+// driftDivisor limits how far a wrapper of the real clock may drift, as a fraction of the
+// elapsed time.
+const driftDivisor = 10
+
+// hasFakeClock reports whether g's clock is a test's, rather than the real one or a program's
+// wrapper of that. A fake clock's wrapper hides the Advance method, but does not keep pace with
+// real time. The offset says nothing: a fake clock starts at the current time by default.
+func (g *group) hasFakeClock() bool {
+	if g.created == nil {
+		return false
+	}
+	_, advances := g.clock.(interface{ Advance(time.Duration) })
+	if advances || g.hooks.Track != nil { // package warlocktest sets Track for its clock
+		return true
+	}
+	elapsed := time.Since(g.created.real)
+	drift := g.clock.Now().Sub(g.created.own) - elapsed
+	return drift.Abs() >= elapsed/driftDivisor
 }

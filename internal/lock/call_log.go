@@ -12,8 +12,8 @@ import (
 )
 
 // A reporter tells the program what happens to one key, as a call's options ask. It emits events
-// (observe.go), and logs the problems that no caller gets. Most lines are rate limited, together
-// with those of the client's other locks.
+// (call_events.go), and logs the problems that no caller gets. Most lines are rate limited,
+// together with those of the client's other locks.
 //
 // A logger may block. So only a call that has finished its work writes a line itself, to report its
 // own failure. All other lines are written in the background: see [lograte.Limiter.Post].
@@ -102,7 +102,7 @@ func (r reporter) afterRequest(b backend, retried error) {
 	if retried != nil {
 		r.requestFailed(retried)
 	}
-	if err := r.cfg.group.subscriber.TakeErr(); err != nil { // once per client
+	if err := r.cfg.group.claims.Subscriber.TakeErr(); err != nil { // once per client
 		r.unlimited(slog.LevelWarn,
 			"warlock: pub/sub notifications are unavailable; waiters are polling", "error", err)
 	}

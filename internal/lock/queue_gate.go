@@ -26,7 +26,7 @@ import (
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
-//  5. Readers have no limit, but keep one place in the Redis queue (see gate_readers.go).
+//  5. Readers have no limit, but keep one place in the Redis queue (see claim_places.go).
 type gate struct {
 	// These do not change.
 	cfg     *config
@@ -50,7 +50,7 @@ type gate struct {
 	// Each of these is nil, or is closed when all withdrawals for that reason have ended.
 	withdrawn [reasons]chan struct{}
 
-	// For errors (see gate_errors.go).
+	// For errors (see queue_gate_explain.go).
 	lastErr error        // of the last request; nil if it was granted or refused
 	holder  busy.Refusal // the last known holder
 	updates uint64       // number of times that these two were set
@@ -187,7 +187,8 @@ func (g *gate) onGrantedLocked(p *permit) {
 }
 
 // onNotGrantedLocked records that the request of p was refused or has failed. It returns the
-// result of a try that learns this, and gives it to the queued ones.
+// result for a try, and fails the queued tries with it. The refusal of another try counts only for
+// those that began before its request.
 func (g *gate) onNotGrantedLocked(p *permit) result {
 	err := p.last.err
 	r := result{err: err, refusal: p.last.refusal, permanent: protocol.IsPermanent(err)}
@@ -195,7 +196,13 @@ func (g *gate) onNotGrantedLocked(p *permit) result {
 	if err == nil {
 		g.markBusyLocked()
 	}
-	g.failTriesLocked(p, r)
+	for w := g.tries.first; w != nil; w = g.tries.first {
+		if err == nil && p.try != nil && !w.predates(p.number) {
+			break
+		}
+		g.tries.remove(w)
+		w.deliver(r)
+	}
 	return r
 }
 
@@ -211,19 +218,6 @@ func (g *gate) keepWaitingLocked(p *permit) {
 	}
 	if p.findsFull() { // each holder blocks p, unless the refusal is stale
 		g.hintWatchersLocked()
-	}
-}
-
-// failTriesLocked fails the queued tries with r, the outcome of p's request. The refusal of another
-// try counts only for those that began before its request.
-func (g *gate) failTriesLocked(p *permit, r result) {
-	for g.tries.len > 0 {
-		w := g.tries.first
-		if r.err == nil && p.try != nil && !w.predates(p.number) {
-			return
-		}
-		g.tries.remove(w)
-		w.deliver(r)
 	}
 }
 

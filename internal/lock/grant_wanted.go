@@ -64,7 +64,7 @@ func (g *grant) updateWatcherLocked() {
 	case g.watch.hinted && !g.watch.querying:
 		g.watch.hinted = false
 		g.watch.querying = true
-		go g.queryBlocks(g.lock.track())
+		go g.queryBlocks(g.lock.cfg.group.track())
 	}
 }
 

@@ -9,6 +9,38 @@ import (
 	"github.com/warlock-go/warlock/internal/claim"
 )
 
+// A queue is where goroutines wait for a key: a *Lock or a *gate.
+type queue interface {
+	// acquireFast returns a hold if the process has a grant that one more goroutine
+	// can use right now, and nil otherwise. It saves allocating a waiter.
+	acquireFast(ctx context.Context, mode Mode, opts *CallOptions, scope scope) *Hold
+
+	// refuses reports whether a holder or a waiter in this queue makes a try fail, so that it
+	// needs neither a waiter nor a request.
+	refuses(mode Mode) bool
+
+	// enqueue adds w to the queue. It reports whether it has also sent a request for w,
+	// and waited for it.
+	enqueue(ctx context.Context, w *waiter) (sent bool)
+
+	// dequeue removes w from the queue, or reports that it was already served.
+	dequeue(w *waiter, why reason) (served bool)
+
+	// unused reports whether nothing is held, awaited or in flight.
+	unused() bool
+}
+
+// A Parent is the entry of a map that keeps a queue for as long as it is in use.
+type Parent interface {
+	// DropIfUnused is called after each background event, without the queue's mutex.
+	DropIfUnused()
+}
+
+// noParent is the Parent of a queue that is in no map.
+type noParent struct{}
+
+func (noParent) DropIfUnused() {}
+
 // A waiter is a goroutine's call to lock. The mutex of its queue guards it until it is served.
 type waiter struct {
 	// The state machine uses only these fields.
@@ -39,22 +71,12 @@ type waiter struct {
 	permit *permit // its request, if it has one
 }
 
-// A reason is why a request is withdrawn. It decides how long a call waits for that.
-type reason uint8
-
-const (
-	unneeded reason = iota // for example, because the call has timed out
-	canceled               // by the program, which may be about to exit
-
-	reasons
-)
-
-// reasonOf returns the reason of a call under ctx that gives up.
-func reasonOf(ctx context.Context) reason {
-	if _, maxWait := context.Cause(ctx).(maxWaitError); ctx.Err() == context.Canceled && !maxWait {
-		return canceled
-	}
-	return unneeded
+// An observedCall is the part of a waiter that its events need.
+type observedCall struct {
+	start    *time.Time // nil without observers
+	mustWait bool       // the goroutine was woken to emit Waiting; guarded like the waiter
+	waiting  bool       // Waiting was emitted
+	acquired bool       // Acquired was emitted
 }
 
 // A result is the hold that a waiter got, or the reason why it got none.
@@ -99,9 +121,6 @@ func (w *waiter) Answer() (r busy.Refusal, locked bool) {
 	return w.result.refusal, false
 }
 
-// mayGiveUp reports whether w can end without a reply. A try always has a timeout.
-func (w *waiter) mayGiveUp() bool { return w.try || w.ctx.Done() != nil }
-
 // predates reports whether w was queued before the request with the given number began. If not, a
 // refusal of that request may be older than a release that w's caller knows of.
 func (w *waiter) predates(request uint64) bool { return w.sentBefore < request }
@@ -132,7 +151,7 @@ func (w *waiter) reset() {
 type waiterList struct {
 	first, last *waiter
 	len         int
-	limit       waitLimit
+	waits       claim.Waits // of those that are not tries
 }
 
 func (l *waiterList) push(w *waiter) {
@@ -145,7 +164,9 @@ func (l *waiterList) push(w *waiter) {
 	}
 	l.last = w
 	l.len++
-	l.limit.add(w)
+	if !w.try {
+		l.waits.Add(w.end, w.length)
+	}
 }
 
 // remove removes w, which must be in l.
@@ -164,7 +185,9 @@ func (l *waiterList) remove(w *waiter) {
 	w.next = nil
 	w.listed = false
 	l.len--
-	l.limit.remove(w)
+	if !w.try {
+		l.waits.Remove(w.end)
+	}
 }
 
 // from yields the waiters after the first skip. The loop must not remove any.
@@ -196,45 +219,4 @@ func (l *waiterList) at(i int) *waiter {
 		w = w.next
 	}
 	return w
-}
-
-// A waitLimit is a time by which all the waiters of a list give up. To take constant time, it
-// remembers the deadlines of those that have left until the list has none with a deadline. A limit
-// that is too late can waste one hand-off.
-type waitLimit struct {
-	limited, unlimited int // numbers of waiters with and without a deadline
-	latest             claim.Span
-}
-
-func (l *waitLimit) add(w *waiter) {
-	switch {
-	case w.try: // it takes no place
-	case w.end.IsZero():
-		l.unlimited++
-	default:
-		if l.limited == 0 {
-			l.latest = claim.Span{End: w.end, Length: w.length, FirstEnd: w.end}
-		} else if w.end.After(l.latest.End) {
-			l.latest.End, l.latest.Length = w.end, w.length
-		}
-		l.limited++
-	}
-}
-
-func (l *waitLimit) remove(w *waiter) {
-	switch {
-	case w.try:
-	case w.end.IsZero():
-		l.unlimited--
-	default:
-		l.limited--
-	}
-}
-
-// last returns the wait that ends last.
-func (l *waitLimit) last() claim.Span {
-	if l.unlimited > 0 || l.limited == 0 {
-		return claim.Span{}
-	}
-	return l.latest
 }

@@ -27,7 +27,7 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 	if r.grant.releaseIfUnused() {
 		return
 	}
-	handled := l.track()
+	handled := l.cfg.group.track()
 	l.backend.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
 		defer handled()
 		handled = func() {} // a quorum may report a late success after a timeout

@@ -9,28 +9,6 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-// A scope says who is meant to end a hold.
-type scope uint8
-
-const (
-	unscoped scope = iota // any goroutine, by Unlock
-	scoped                // the Do, TryDo, DoAll or LockAll that took it
-)
-
-// Do locks, runs fn, and unlocks.
-func (l *Lock) Do(
-	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
-) error {
-	return l.caller(maxWait).do(ctx, mode, fn)
-}
-
-// TryDo is Do with a single attempt. It reports whether fn ran.
-func (l *Lock) TryDo(
-	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
-) (bool, error) {
-	return l.caller(maxWait).tryDo(ctx, mode, fn)
-}
-
 func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
 	c.scope = scoped
 	h, err := c.lockContext(ctx, mode)

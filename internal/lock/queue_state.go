@@ -1,6 +1,8 @@
 package lock
 
-import "slices"
+import (
+	"slices"
+)
 
 // A state is the state machine of a Lock. It decides which goroutine is next,
 // when to send a request, and when to release the grant.
@@ -21,7 +23,7 @@ type state struct {
 
 	lostReads    []*grant // read grants whose leases ended, but that still have holders
 	releasing    int32    // number of releases in flight; int32 keeps a Lock small
-	checking     bool     // a check for other waiters is in flight (see readers.go)
+	checking     bool     // a check for other waiters is in flight (see grant_readers.go)
 	checkDelayed bool     // the last check found some or failed, so the next waits for a timer
 	lastFailed   bool     // the last request failed, so a try needs a new one
 
@@ -385,7 +387,7 @@ func (s *state) onAdopted(g *grant) {
 	g.holders = 1
 }
 
-// onGranted handles the success of the claim. If there is an older grant, its lease must have ended.
+// onGranted handles the success of the claim. The lease of an older grant must have ended.
 func (s *state) onGranted(g *grant, do []action) []action {
 	if s.grant != nil {
 		do = s.setAside(do)
@@ -422,7 +424,7 @@ func (s *state) onPermanentError(do []action) []action {
 	return s.failFirst(mode, s.withdraw(do))
 }
 
-// onAbandoned stops waiting for the reply to the claim's request. Remaining waiters get a new claim.
+// onAbandoned stops waiting for the claim's reply. Remaining waiters get a new claim.
 func (s *state) onAbandoned(do []action) []action { return s.advance(s.withdraw(do)) }
 
 // onWanted handles a signal that another process wants the lock.

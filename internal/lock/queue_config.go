@@ -5,14 +5,79 @@ import (
 	"errors"
 	"time"
 
+	"github.com/jonboulle/clockwork"
+
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/quorum"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// These interfaces hide whether a lock lives on one server or on a quorum. All
+// A config is what the engine knows about a lock, apart from its key and its calls. All locks of
+// a Keyed have the same one. It does not change.
+type config struct {
+	Settings
+	group *group
+	clock clockwork.Clock // the group's
+
+	ttl         time.Duration
+	replicaWait protocol.Replicas // how to wait for Settings.Replicas
+	lease       lease.Config
+	claim       claim.Config
+
+	// silentServerWait is how long a try may have to wait for replicas, or for a quorum's minority,
+	// before it gets its answer without them.
+	silentServerWait time.Duration
+}
+
+// newConfig returns the config of g's locks with s. ttl is in whole milliseconds. The store must
+// complete it.
+func newConfig(g *group, ttl time.Duration, s Settings) *config {
+	c := &config{Settings: s, group: g, clock: g.clock, ttl: ttl}
+	c.lease = lease.Config{Clock: g.clock, TTL: ttl, RenewFor: s.renewFor(), Timers: g.timers}
+	if g.batching == batched {
+		c.lease.Jitter = ttl / jitterDivisor
+	}
+	c.claim = claim.Config{
+		Group: &g.claims, Lease: &c.lease, Label: protocol.Label(s.Owner), MinHold: s.MinHold,
+		RetryInterval: s.RetryInterval, ReplyTimeout: c.replyTimeout(), Replicated: s.Replicas > 0,
+	}
+	if c.mayRetain() {
+		c.claim.KeepActive = c.maxIdle()
+	}
+	return c
+}
+
+// newBackend returns the backend for key. It fails if key is invalid.
+func (c *config) newBackend(key string) (backend, error) {
+	return c.group.store.newBackend(c, key)
+}
+
+// replyTimeout bounds the wait for a reply, in real time. It is the TTL,
+// because a grant that arrives later has already expired. A fake clock's TTL is
+// unrelated to network latency, so there it is at least a second.
+func (c *config) replyTimeout() time.Duration {
+	if c.clock == RealClock {
+		return c.ttl
+	}
+	return max(c.ttl, time.Second)
+}
+
+func (c *config) mayRetain() bool { return c.Retention > 0 && !c.NoRenewal && c.MinHold == 0 }
+
+// maxIdle returns how long a grant may stay idle.
+func (c *config) maxIdle() time.Duration { return min(c.Retention, 2*c.ttl/3) }
+
+// longestExpiry returns the expiry that the key has when a call returns with the lock.
+func (c *config) longestExpiry() time.Duration { return max(c.ttl, c.MinHold) }
+
+// In a batched group, a renewal may be sent early by up to the TTL over jitterDivisor. Leases that
+// were granted together then drift further apart with each renewal.
+const jitterDivisor = 12
+
+// The following interfaces hide whether a lock lives on one server or on a quorum. All
 // implementations are safe for concurrent use.
 
 // A backend performs the operations on one key. [protocol.Lock] documents them.
@@ -28,12 +93,6 @@ type backend interface {
 	WrapError(op string, err error) error
 	WrapContextError(ctx context.Context, op string, lastErr error) error
 	TakeVotingChanges() []protocol.VotingChange
-}
-
-// A subscriber delivers pub/sub notifications to IDs. See [notify.Subscriber].
-type subscriber interface {
-	claim.Subscriber
-	TakeErr() error
 }
 
 // A store is where the locks of a group live.

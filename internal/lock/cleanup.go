@@ -3,8 +3,12 @@ package lock
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/busy"
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/guard"
 	"github.com/warlock-go/warlock/internal/lease"
@@ -12,6 +16,29 @@ import (
 )
 
 // This file ends a grant, and gives its ID to package cleanup.
+
+// beforeReleaseLocked records what later calls must see of g's release, even before it has started.
+func (l *Lock) beforeReleaseLocked(g *grant) {
+	if g.mode == Read {
+		stopTimer(g.readers.checkTimer)
+	}
+	g.endRetentionLocked()
+	l.watchdog.noteMoveLocked()
+	if l.state.waiters.len > 0 { // they now wait for Redis
+		if l.wasInTheWayLocked(g) {
+			l.recordRefusalLocked(busy.Refusal{Holder: g.remote.ID, At: l.now()})
+		}
+		l.last.awaitReply()
+	}
+}
+
+// releaseInBackground is releaseGrant if no call waits for the result.
+func (l *Lock) releaseInBackground(ctx context.Context, g *grant) {
+	err := l.releaseGrant(ctx, g, unlockTimeout)
+	if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
+		g.reporter().cleanupFailed("background", err)
+	}
+}
 
 // releaseGrant ends g's lease and releases the lock in Redis. It waits for at
 // most timeout, and not past the lease's deadline.
@@ -102,6 +129,48 @@ func (g *grant) newRelease() *protocol.Release {
 	return r
 }
 
+// expire cleans up after h, whose lease has ended, if its holder need not release it. It sends
+// nothing to Redis, because another process may have extended the lease by its ID.
+func (h *Hold) expire() {
+	if h.released.Load() {
+		return
+	}
+	g := h.grant
+	g.disown()
+	h.values.Store(nil)
+	var ended endedHold
+	g.lock.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
+	err := g.lease.Err()
+	if ended.reporter.opts.isNormalExpiry(err) {
+		err = nil
+	}
+	ended.emitReleased(context.Background(), err)
+}
+
+// discardHold unlocks in the background for a waiter that was served but will
+// not use the lock. The channel is closed when that is done.
+func (w *waiter) discardHold() <-chan struct{} {
+	h := w.result.hold
+	done := make(chan struct{})
+	g := h.grant
+	l := h.grant.lock
+	l.locked(func() {
+		g.uses--
+		if w.opts.observed() && !w.observed.acquired { // no Acquired event, so no Released
+			g.holdStarts = slices.Insert(g.holdStarts, 0, time.Time{})
+		}
+	})
+	go func() {
+		defer close(done)
+		err := l.unlock(context.Background(), h, g.mode, unlockTimeout)
+		if err != nil && !errors.Is(err, ErrLeaseLost) {
+			l.reporterFor(w.opts).cleanupFailed("background", err)
+		}
+		l.afterEvent()
+	}()
+	return done
+}
+
 // disown gives up a grant whose lease has ended. Its holder may never unlock: a program may let
 // a lock expire, and drop the Mutex. Nothing but an unlock releases the ID afterwards.
 func (g *grant) disown() {
@@ -139,4 +208,29 @@ func (l *Lock) OnCleanedUp() { l.dispatch(l.state.onCheckDue) }
 // awaitCleanup waits briefly for a failed call's ID to be removed from Redis.
 func (g *group) awaitCleanup(cleanedUp <-chan struct{}) {
 	cleanup.Await(cleanedUp, &g.releases.Progress, g.acquireLatency, cleanup.MaxWait)
+}
+
+// A minimum hold must not depend on the unlock, which may never reach Redis. So no call returns
+// with the lock before its key lasts that long, and no release ends it early.
+//
+// A claim extends its grant to the minimum hold, and a later reader's check does the same. The
+// lease still has the TTL, and is renewed as often.
+
+// SetMinHoldEnd makes the release of a hold leave its key locked until end. held is the context of
+// a hold from Acquire, which must be neither a permit nor released yet.
+//
+// It exists for "warlock run", which cannot use MinHold: its hold starts only once it has all its
+// keys, and it then extends them by their IDs.
+func SetMinHoldEnd(held context.Context, end time.Time) {
+	h := sectionOf(held).holds[0]
+	h.pin()
+	h.grant.lock.locked(func() { h.grant.minHoldEnd = &end })
+}
+
+// minHoldLeft returns for how much longer g's key must stay locked. g must have no holders.
+func (g *grant) minHoldLeft() time.Duration {
+	if g.minHoldEnd == nil || g.uses <= 0 {
+		return 0
+	}
+	return g.lock.cfg.clock.Until(*g.minHoldEnd)
 }
