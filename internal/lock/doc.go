@@ -6,9 +6,9 @@
 // # Call
 //
 // A call is one goroutine's request for a lock. [caller.acquire] (call.go) is its whole path: join
-// the queue, and sleep until it is served. If its context or MaxWait ends first, [caller.giveUp]
-// takes it out of the queue, and call_errors.go says why it failed. call_policy.go decides how
-// often it tries. Calls come from call_mutex.go, call_semaphore.go and call_bykey.go.
+// the queue, and sleep until it is served. If its context or its limit (call_maxwait.go) ends
+// first, [caller.giveUp] calls the queue's dequeue, and call_errors.go says why. call_policy.go
+// decides how often it tries. Calls come from call_mutex.go, call_semaphore.go and call_bykey.go.
 //
 // # Queue
 //
