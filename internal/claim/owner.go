@@ -11,7 +11,8 @@ import (
 )
 
 // An Owner says what a Claim asks for, and decides what its outcomes mean. Only the methods whose
-// names end in Locked are called with its mutex held, and those never once the claim is over.
+// names end in Locked are called with its mutex held, and none of those after a grant or a
+// withdrawal.
 type Owner interface {
 	// DemandLocked describes the calls that wait. It must change nothing.
 	DemandLocked() Demand

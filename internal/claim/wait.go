@@ -108,7 +108,7 @@ func (c *Claim) HurryLocked() bool {
 }
 
 // UpdateLocked acts on a change of the demand: whether the request is wanted, the limit, or the end
-// of the wait.
+// of the wait. It causes no outcome before it returns.
 func (c *Claim) UpdateLocked() {
 	d := c.owner.DemandLocked()
 	c.status.Unwanted.Store(d.Unwanted)
@@ -118,8 +118,8 @@ func (c *Claim) UpdateLocked() {
 			c.cancel()
 		}
 	case d.Limit != c.limit: // Redis has recorded the old one
-		c.signaled = true
-		c.processSignalsLocked()
+		c.signaled = true // in case a request is in flight
+		c.SendLocked(context.Background())
 	default:
 		c.extendPlaceLocked(d.Waits.last())
 	}

@@ -102,7 +102,7 @@ func (p *permit) onGrantedLocked(granted *claim.Grant) {
 	}
 	r.refusal = p.last.refusal
 	r.waited = p.last.refusals > 0 || g.hasWaitedLocked(w)
-	g.onGrantedLocked(p)
+	g.recordGrantLocked(p)
 	if granted.Polled {
 		g.spreadPollsLocked()
 	}
@@ -118,11 +118,11 @@ func (p *permit) onNotGrantedLocked() {
 	case ending:
 		p.withdrawLocked()
 	case trying:
-		r := p.gate.onNotGrantedLocked(p)
+		r := p.gate.recordFailureLocked(p)
 		p.takeWaiterLocked().deliver(r)
 		p.withdrawLocked()
 	default:
-		p.gate.onNotGrantedLocked(p)
+		p.gate.recordFailureLocked(p)
 		p.gate.keepWaitingLocked(p)
 	}
 }
@@ -130,7 +130,7 @@ func (p *permit) onNotGrantedLocked() {
 // onPermanentErrorLocked fails one goroutine. The next gets a claim of its own.
 func (p *permit) onPermanentErrorLocked() {
 	if p.state != ending {
-		r := p.gate.onNotGrantedLocked(p)
+		r := p.gate.recordFailureLocked(p)
 		r.permanent = r.permanent || p.try == nil
 		r.cleanedUp = p.claim.CleanedUpLocked() // its next call must not run into this ID
 		p.takeWaiterLocked().deliver(r)
@@ -146,9 +146,9 @@ func (p *permit) withdrawLocked() {
 	p.gate.moveLocked(p, ended)
 }
 
-// cancelLocked ends p, because no goroutine needs it. A request in flight counts against the limit
+// leaveLocked ends p, because no goroutine needs it. A request in flight counts against the limit
 // until it returns or is stale. It returns a function that waits briefly for the withdrawal.
-func (p *permit) cancelLocked(why reason) (wait func()) {
+func (p *permit) leaveLocked(why reason) (wait func()) {
 	g := p.gate
 	if p.claim.IsStaleLocked() {
 		p.withdrawLocked()

@@ -7,8 +7,8 @@ import (
 	"github.com/warlock-go/warlock/internal/cleanup"
 )
 
-// This file keeps track of a gate's places in the Redis queue: their order, and their expiry (see
-// claim/place.go).
+// This file keeps track of a gate's places in the Redis queue: their order, their expiry (see
+// claim/place.go), and the one place that its readers share.
 //
 // The order decides who polls when notifications are unavailable. A gate may have thousands of
 // places, and Redis grants them in order. So only the first polls several times a second, and the

@@ -19,7 +19,7 @@ import (
 //
 //  1. A Semaphore's permit counts against the limit from its request until its release has
 //     ended, even if its lease is lost before that, unless renewal is off. Acquire's counts
-//     until it is granted.
+//     until it is granted. One that is withdrawn counts until it has no request in flight.
 //  2. There are never more requests than waiters. So every grant has a taker,
 //     and every request is canceled when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So
@@ -170,8 +170,8 @@ func (w *waiter) block() {
 	w.markWaiting()
 }
 
-// onGrantedLocked records that a goroutine gets the grant of p.
-func (g *gate) onGrantedLocked(p *permit) {
+// recordGrantLocked records that a goroutine gets the grant of p.
+func (g *gate) recordGrantLocked(p *permit) {
 	// Others may have waited behind p, in Redis or for room. Moving p can make room, so look first.
 	wasBusy := p.isRefused() || g.roomLocked() <= 0
 	g.grants++
@@ -186,10 +186,10 @@ func (g *gate) onGrantedLocked(p *permit) {
 	}
 }
 
-// onNotGrantedLocked records that the request of p was refused or has failed. It returns the
+// recordFailureLocked records that the request of p was refused or has failed. It returns the
 // result for a try, and fails the queued tries with it. The refusal of another try counts only for
 // those that began before its request.
-func (g *gate) onNotGrantedLocked(p *permit) result {
+func (g *gate) recordFailureLocked(p *permit) result {
 	err := p.last.err
 	r := result{err: err, refusal: p.last.refusal, permanent: protocol.IsPermanent(err)}
 	g.recordOutcomeLocked(err, r.refusal)
@@ -272,9 +272,9 @@ func (g *gate) trimLocked(why reason) {
 	g.advanceLocked()
 }
 
-// cancelLocked withdraws the request of p in the background.
+// cancelLocked cancels p, and waits for its withdrawal in the background.
 func (g *gate) cancelLocked(p *permit, why reason) {
-	wait := p.cancelLocked(why)
+	wait := p.leaveLocked(why)
 	earlier := g.withdrawn[why]
 	done := make(chan struct{})
 	g.withdrawn[why] = done

@@ -217,7 +217,7 @@ func (l *Lock) prepareSleepLocked(w *waiter) {
 	}
 }
 
-// dequeue waits briefly for the withdrawal of the claim, unless other waiters inherit it.
+// dequeue removes w. Unless other waiters inherit the claim, it waits briefly for its withdrawal.
 func (l *Lock) dequeue(w *waiter, why reason) (served bool) {
 	var awaitWithdrawal func()
 	l.locked(func() {

@@ -89,7 +89,11 @@ func (l *Lock) startWatchdogLocked() {
 	if l.watchdog == nil {
 		l.watchdog = new(watchdog)
 	}
-	if l.watchdog.timer == nil {
+	switch {
+	case l.watchdog.timer != nil:
+	case l.claim != nil && l.claim.IsNewLocked() && l.state.blocker(Write) == nil:
+		l.watchdog.startLocked(l.cfg, "", l.onWatchdog) // the last holder may be an earlier claim's
+	default:
 		l.watchdog.startLocked(l.cfg, l.currentHolderLocked().Holder, l.onWatchdog)
 	}
 }

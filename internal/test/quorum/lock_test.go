@@ -294,3 +294,27 @@ func TestSelectMovesNothing(t *testing.T) {
 		}
 	})
 }
+
+// A long wait counts from its start, even if an earlier call has met another holder.
+func TestLongWaitIsLoggedAfterOneTTL(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		log, p := new(redistest.Log), s.process()
+		holder, m := p.mutex(), p.mutex(warlock.WithLogger(log.Logger()))
+		lock(t, holder)
+		if m.TryLock() {
+			t.Fatal("TryLock has got a lock that is held")
+		}
+		locktest.Unlock(t, holder)
+		time.Sleep(time.Second)
+		lock(t, holder)
+		defer locktest.Unlock(t, holder)
+		ctx, cancel := context.WithTimeout(t.Context(), ttl+time.Second)
+		defer cancel()
+		if err := m.LockContext(ctx); !errors.Is(err, warlock.ErrNotAcquired) {
+			t.Errorf("got %v, want ErrNotAcquired", err)
+		}
+		if n := log.Count("longer than the TTL"); n != 1 {
+			t.Errorf("the wait was logged %d times, want once:\n%v", n, log)
+		}
+	})
+}
