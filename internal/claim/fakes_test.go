@@ -96,7 +96,7 @@ func (f *fixture) outcomes() (outcomes []Outcome) {
 	return outcomes
 }
 
-// A fakeOwner wants a write lock for as long as it takes, and records what it is told.
+// A fakeOwner wants a write lock for as long as it takes, and records its outcomes.
 type fakeOwner struct {
 	mu       sync.Mutex
 	outcomes []Outcome

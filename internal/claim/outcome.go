@@ -80,7 +80,7 @@ func (c *Claim) reportLocked(ctx context.Context, r *result) error {
 }
 
 // grantLocked ends c, and gives its ID to the owner. It fails if the lease has already expired.
-// token and floor are those of a [protocol.AcquireReply].
+// token and floor come from a [protocol.AcquireReply].
 func (c *Claim) grantLocked(token, floor int64, uncontended bool) error {
 	if err := c.cfg.Lease.CheckInTime(c.sent); err != nil {
 		return err

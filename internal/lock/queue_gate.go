@@ -19,7 +19,7 @@ import (
 //
 //  1. A Semaphore's permit counts against the limit from its request until its release has
 //     ended, even if its lease is lost before that, unless renewal is off. Acquire's counts
-//     until it is granted. One that is withdrawn counts until it has no request in flight.
+//     until it is granted. A canceled one counts until its request has returned or is stale.
 //  2. There are never more requests than waiters. So every grant has a taker,
 //     and every request is canceled when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So

@@ -9,8 +9,8 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A watchdog checks on a wait once per TTL: that of a Lock's goroutines, or of a gate's permit. It
-// logs if that has lasted so long for the same holder, and warns if that may be a deadlock. It also
+// A watchdog checks once per TTL on a Lock whose goroutines wait, or on a gate's permit. It
+// logs if the wait has lasted so long for one holder, and warns if that may be a deadlock. It also
 // has a request abandoned that hangs. The mutex of the queue guards the fields.
 type watchdog struct {
 	reported waitID      // the last wait that was logged
