@@ -3,6 +3,7 @@ package warlock_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,6 +31,17 @@ func TestUncontendedAllocations(t *testing.T) {
 	}
 	if n := allocations(do); n > 85 {
 		t.Errorf("Keyed.Do with a deadline allocates %v times, want at most 85", n)
+	}
+
+	ids := strings.Split("abcdefghijklmnopqrstuvwxyz", "")
+	doAll := func() {
+		err := k.DoAll(context.Background(), ids, func(context.Context) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := allocations(doAll) / float64(len(ids)); n > 45 {
+		t.Errorf("DoAll allocates %v times for each ID, want at most 45", n)
 	}
 }
 

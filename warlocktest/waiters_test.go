@@ -51,6 +51,25 @@ func TestWaitForWaiters(t *testing.T) {
 	})
 }
 
+// A call for several IDs counts for the one that it waits for, until it gives up.
+func TestWaitForWaitersOfSeveralIDs(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		const next = "invoice:43"
+		release := r.Hold(key)
+		r.Hold(next)
+		do := kinds["DoAll"](r.Client(), warlock.WithClock(r.Clock()), warlock.WithMaxWait(maxWait))
+		done := make(chan error, 1)
+		go func() { done <- do(t.Context(), noop) }()
+		r.WaitForWaiters(key, 1)
+		release()
+		r.WaitForWaiters(next, 1)
+		r.Advance(maxWait)
+		wantResult(t, done, warlock.ErrNotAcquired)
+		r.Hold(key)
+		checkTimeouts(t, r, do, 1) // the first call no longer counts
+	})
+}
+
 // A call that retries without joining the queue counts too, and each attempt is on time.
 func TestWaitForWaitersThatRetry(t *testing.T) {
 	withStart(t, func(t *testing.T, r *warlocktest.Redis) {

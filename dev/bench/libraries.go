@@ -24,6 +24,8 @@ type library struct {
 	name    string
 	poll    time.Duration // mean pause between a waiter's attempts; 0 if waiters are notified
 	connect func(env) client
+
+	connectAll func(env) doAll // replaces connect in the cases that lock several keys in one call
 }
 
 // A client has its own connections, like one process of a service. It returns a locker for one
@@ -152,7 +154,7 @@ func warlockSemaphore(permits int) library {
 }
 
 func redsyncOn(servers int, name string, poll time.Duration, opts ...redsync.Option) library {
-	return library{name, poll, func(e env) client {
+	return library{name: name, poll: poll, connect: func(e env) client {
 		var pools []redsyncredis.Pool
 		for _, addr := range e.addrs[:servers] {
 			pools = append(pools, goredis.NewPool(e.newRedis(addr)))
@@ -182,7 +184,7 @@ func redsyncOn(servers int, name string, poll time.Duration, opts ...redsync.Opt
 }
 
 func redislockEvery(name string, poll time.Duration) library {
-	return library{name, poll, func(e env) client {
+	return library{name: name, poll: poll, connect: func(e env) client {
 		c := redislock.New(e.newRedis(e.addrs[0]))
 		opts := &redislock.Options{RetryStrategy: redislock.LinearBackoff(poll)}
 		return func(key string) locker {
@@ -250,7 +252,7 @@ func rueidisLocker(l rueidislock.Locker, key string, limit time.Duration) locker
 // detached returns lib with locks that outlive the context of their wait. rueidislock would
 // shorten the lease to that context's deadline, and release the lock when the context ends.
 func detached(lib library) library {
-	return library{lib.name, lib.poll, func(e env) client {
+	return library{name: lib.name, poll: lib.poll, connect: func(e env) client {
 		c := lib.connect(e)
 		return func(key string) locker {
 			l := c(key)
@@ -281,7 +283,7 @@ return redis.call('PEXPIRE', KEYS[1], ARGV[2])`)
 
 // sortedSet is the usual do-it-yourself semaphore. None of the other libraries has one.
 func sortedSet(permits int) library {
-	return library{"sorted set, 1 ms", time.Millisecond, func(e env) client {
+	return library{name: "sorted set, 1 ms", poll: time.Millisecond, connect: func(e env) client {
 		c, ttl := e.newRedis(e.addrs[0]), e.ttl.Milliseconds()
 		return func(key string) locker {
 			id := rand.Text()

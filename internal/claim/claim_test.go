@@ -195,3 +195,14 @@ func TestGrantAfterAWithdrawalIsReleased(t *testing.T) {
 		}
 	})
 }
+
+// A grant is not extended for a call that collects. Nor may it then go to one that takes its place.
+func TestUnextendedGrant(t *testing.T) {
+	for want, collects := range map[Kind][]bool{Granted: {true, true}, Failed: {true, false}} {
+		inBubble(t, func(t *testing.T, f *fixture) {
+			f.do(func() { f.claim.cfg.MinHold, f.owner.collects = 2*ttl, collects })
+			f.answer(granted)
+			f.want("after the grant", 1, want)
+		})
+	}
+}

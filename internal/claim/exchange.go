@@ -14,9 +14,10 @@ import (
 
 // A result is how a request has ended: granted, refused, or failed.
 type result struct {
-	reply     protocol.AcquireReply
-	err       error // why it has failed
-	orphanErr error // what to report instead of a refusal that an orphan of the client has caused
+	reply      protocol.AcquireReply
+	err        error // why it has failed
+	orphanErr  error // what to report instead of a refusal that an orphan of the client has caused
+	unextended bool  // the grant lasts for less than the minimum hold, because no call needed that
 }
 
 // exchange sends the request, and repeats it until the result is one that a call may be given.
@@ -100,8 +101,8 @@ func (c *Claim) settleGrant(ctx context.Context, r *result) (final bool) {
 	if r.reply.NotDurable != nil || !c.cfg.extendsGrants() {
 		return true
 	}
-	if c.status.Unwanted.Load() { // a call that arrives meanwhile must not get it unextended
-		r.err = ErrCutShort
+	c.locked(func() { r.unextended = !c.needsMinHoldLocked() })
+	if r.unextended {
 		return true
 	}
 	renewal := protocol.Renewal{ID: c.request.ID, Mode: c.request.Mode, TTL: c.cfg.MinHold}
@@ -119,6 +120,15 @@ func (c *Claim) settleGrant(ctx context.Context, r *result) (final bool) {
 		r.err = err
 	}
 	return true
+}
+
+// needsMinHoldLocked reports whether a grant would go to a call that returns with it at once.
+func (c *Claim) needsMinHoldLocked() bool {
+	if c.over {
+		return false
+	}
+	d := c.owner.DemandLocked()
+	return !d.Unwanted && !d.Collects
 }
 
 // requestError returns the error to record for a request that has failed with err.

@@ -101,10 +101,15 @@ type fakeOwner struct {
 	mu       sync.Mutex
 	outcomes []Outcome
 	outages  []time.Duration
+	collects []bool // for the next Demands; then it is false
 }
 
 func (o *fakeOwner) DemandLocked() Demand {
-	return Demand{Mode: protocol.Write, Queue: true, Waits: new(Waits)}
+	d := Demand{Mode: protocol.Write, Queue: true, Waits: new(Waits)}
+	if len(o.collects) > 0 {
+		d.Collects, o.collects = o.collects[0], o.collects[1:]
+	}
+	return d
 }
 
 func (o *fakeOwner) OnOutcomeLocked(_ context.Context, outcome Outcome) {

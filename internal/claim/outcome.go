@@ -69,6 +69,8 @@ func (c *Claim) reportLocked(ctx context.Context, r *result) error {
 		})
 	case r.reply.NotDurable != nil:
 		err = r.reply.NotDurable
+	case r.unextended && c.needsMinHoldLocked(): // that call has just arrived
+		err = ErrCutShort
 	default:
 		uncontended := c.request.Round <= 1 && c.position == 0 && c.remote.State != cleanup.Unknown
 		err = c.grantLocked(r.reply.Token, r.reply.Floor, uncontended)

@@ -52,6 +52,7 @@ type Demand struct {
 	Waits    *Waits    // of the calls that the place serves; not nil
 	TryEnd   time.Time // if only tries need the reply: when the last gives up, in real time
 	Unwanted bool      // all calls have left, so the request is not sent, or not again
+	Collects bool      // the next call needs other locks too, so its minimum hold starts later
 }
 
 // An Outcome is what has become of a request.

@@ -28,7 +28,7 @@ func TestReleaseAfterAPauseInItsDelay(t *testing.T) {
 			return rest
 		}
 		r := Releaser{Queue: new(ReleaseQueue), Backend: silentBackend{}}
-		u := Unlock{Request: request, Timeout: time.Second, Delay: pause}
+		u := Unlock{Request: request, Deadline: time.Now().Add(time.Second), Delay: pause}
 		if err := r.Release(t.Context(), RemoteID{ID: "id"}, u); err != nil {
 			t.Error(err)
 		}

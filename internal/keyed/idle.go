@@ -2,9 +2,8 @@ package keyed
 
 import (
 	"context"
-	"errors"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/lock"
@@ -49,17 +48,13 @@ func (t *Table) oldestIdle() (oldest *entry) {
 func (t *Table) Yield(ctx context.Context) error {
 	t.check()
 	ctx = lock.OrBackground(ctx)
-	idle := make(map[string]*entry) // those whose leases are idle or being released
+	var idle []*entry // those whose leases are idle or being released
 	for _, e := range slices.Collect(t.entries.All()) {
 		if _, yields := e.Value.IdleSince(); yields {
-			idle[e.Key] = e
-		} else {
-			e.DropIfUnused() // its release may have just finished
+			idle = append(idle, e)
 		}
+		defer e.DropIfUnused() // its release may finish just before the call returns
 	}
-	ids := slices.Sorted(maps.Keys(idle))
-	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
-		defer idle[id].DropIfUnused()
-		return idle[id].Value.YieldNoPanic(ctx)
-	})...)
+	slices.SortFunc(idle, func(a, b *entry) int { return strings.Compare(a.Key, b.Key) })
+	return joinErrors(rethrow(lock.YieldAll(ctx, locksOf(idle))))
 }

@@ -99,6 +99,11 @@ func (t *Timeout) Err() error {
 // Await waits for done, and reports false if ctx ends first. tick is nil, or is closed within
 // interval. A Timeout needs no timer until then.
 func Await(ctx context.Context, done, tick <-chan struct{}, interval time.Duration) bool {
+	select {
+	case <-done:
+		return true
+	default:
+	}
 	if t, ok := ctx.(*Timeout); ok && tick != nil && time.Until(t.deadline) > interval {
 		select {
 		case <-done:

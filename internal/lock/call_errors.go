@@ -54,13 +54,6 @@ var (
 	errNilFunc    = errors.New("warlock: nil function")
 )
 
-// A canceledError is the error of a call that a cancellation has cut short. It matches
-// claim.ErrCutShort only for [Busy.Explain].
-type canceledError struct{ error }
-
-func (e canceledError) Unwrap() error        { return e.error }
-func (e canceledError) Is(target error) bool { return target == claim.ErrCutShort }
-
 // isCancellation reports whether a call under ctx lacks a reply only because it was canceled.
 // lastErr is the error of its last request.
 func isCancellation(ctx context.Context, b backend, lastErr error) bool {
@@ -90,7 +83,7 @@ func (c caller) callError(w *waiter) error {
 	op := opNames[w.mode].lock
 	r := &w.result
 	if isCancellation(w.ctx, c.backend, r.err) {
-		return canceledError{c.backend.WrapContextError(w.ctx, op, nil)}
+		return c.backend.WrapContextError(w.ctx, op, nil)
 	}
 	if errors.Is(r.err, claim.ErrNoReply) {
 		r.err = withReason(r.err, c.backend)
@@ -112,7 +105,7 @@ func (c caller) callError(w *waiter) error {
 		return c.withHolder(c.backend.WrapError(op, err), w)
 	}
 	err := c.backend.WrapContextError(w.ctx, op, nil)
-	if w.ctx.Err() == context.DeadlineExceeded && w.hasWaitedForHolder() {
+	if w.ctx.Err() == context.DeadlineExceeded && w.result.hasWaitedForHolder() {
 		err = busyDeadlineError{err}
 	}
 	return c.withHolder(err, w)
@@ -123,21 +116,6 @@ type busyDeadlineError struct{ error }
 
 func (e busyDeadlineError) Unwrap() error        { return e.error }
 func (e busyDeadlineError) Is(target error) bool { return target == ErrNotAcquired }
-
-// A Busy records that an attempt found a lock busy, for a call that goes on to other locks.
-type Busy struct {
-	caller  caller
-	refusal busy.Refusal
-}
-
-// Explain returns the error for a call that has failed with err. If ctx only ended before a
-// later reply was due, that is the error of a wait for b's lock. b may be nil.
-func (b *Busy) Explain(ctx context.Context, err error) error {
-	if b == nil || ctx.Err() == nil || !errors.Is(err, claim.ErrCutShort) {
-		return err
-	}
-	return b.caller.callError(&waiter{mode: Write, ctx: ctx, result: result{refusal: b.refusal}})
-}
 
 // attemptsError returns the error for a call that has used all its attempts.
 func (c caller) attemptsError(w *waiter, attempts int) error {

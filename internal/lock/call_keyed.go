@@ -5,8 +5,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/jonboulle/clockwork"
-
 	"github.com/warlock-go/warlock/internal/driver"
 )
 
@@ -46,12 +44,6 @@ func (t *Template) Init(l *Lock, key string, stats *RetentionStats, parent Paren
 	return err
 }
 
-// Clock returns the clock of t's locks.
-func (t *Template) Clock() clockwork.Clock { return t.cfg.clock }
-
-// RenewFor returns the lease.Config.RenewFor of t's locks.
-func (t *Template) RenewFor() time.Duration { return t.cfg.renewFor() }
-
 // LimitWait returns a copy of ctx that is canceled after maxWait. The caller must call
 // stop when it has finished waiting.
 func (t *Template) LimitWait(
@@ -66,9 +58,4 @@ func (t *Template) IdleCount() int { return int(t.cfg.group.idleGrants.Load()) }
 // LogReleaseError logs that the call op failed to release key.
 func (t *Template) LogReleaseError(key, op string, err error) {
 	reporter{cfg: t.cfg, opts: t.opts, key: key}.releaseFailed(op, err)
-}
-
-// LogRollbackError logs that a rollback, which may outlast its call, failed to release key.
-func (t *Template) LogRollbackError(key string, err error) {
-	reporter{cfg: t.cfg, opts: t.opts, key: key}.cleanupFailed("rollback", err)
 }

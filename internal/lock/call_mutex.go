@@ -47,33 +47,6 @@ func (l *Lock) TryLockContext(ctx context.Context, mode Mode, maxWait MaxWait) (
 	return h != nil, err
 }
 
-// LockScoped is LockContext for one ID of a LockAll, which has put its MaxWait in ctx.
-func (l *Lock) LockScoped(ctx context.Context) error {
-	c := l.caller(noLimit)
-	c.scope = scoped
-	_, err := c.lockContext(ctx, Write)
-	return err
-}
-
-// TryLockScoped is TryLockContext for one ID of a LockAll. It returns a hook's panic as an error.
-// If it finds the lock busy, it returns a Busy, even if ctx has ended since. With NoWait this is
-// the only attempt, so that is also an error.
-func (l *Lock) TryLockScoped(
-	ctx context.Context, maxWait MaxWait,
-) (locked bool, found *Busy, err error) {
-	c := l.caller(maxWait)
-	c.scope = scoped
-	p := tryAlone
-	if maxWait == NoWait {
-		p = tryRepeatedly
-	}
-	h, w, err := c.tryWithWaiter(ctx, Write, p)
-	if h == nil && w.result.err == nil && !w.result.refusal.At.IsZero() {
-		found = &Busy{caller: c, refusal: w.result.refusal}
-	}
-	return h != nil, found, err
-}
-
 // Do locks, runs fn, and unlocks.
 func (l *Lock) Do(
 	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
@@ -102,18 +75,8 @@ func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
 	return repanic(l.unlock(ctx, nil, mode, l.cfg.releaseTimeout(ctx)))
 }
 
-// UnlockNoPanic is Unlock for a writer, but returns errors, including a hook's panic.
-func (l *Lock) UnlockNoPanic(ctx context.Context) error {
-	return l.unlock(ctx, nil, Write, unlockTimeout)
-}
-
-// Rollback is UnlockContext for a writer that never used the lock. It skips MinHold, and
-// returns a hook's panic as an error.
-func (l *Lock) Rollback(ctx context.Context) error {
-	l.locked(func() {
-		if l.state.hasWriter() {
-			l.state.grant.uses--
-		}
-	})
-	return l.unlock(ctx, nil, Write, l.cfg.releaseTimeout(ctx))
+// UnlockAll is Unlock for the writers of locks, which must come from one Template. It returns an
+// error for each, including a hook's panic.
+func UnlockAll(ctx context.Context, locks []*Lock) []error {
+	return unlockTogether(ctx, len(locks), func(i int) (*Lock, *Hold) { return locks[i], nil })
 }

@@ -91,6 +91,10 @@ type CallOptions struct {
 	Observers []Observer
 	Attempts  int // limits the attempts of LockContext, which then does not queue
 
+	// OnWaitMoved, if not nil, is told when a call for several locks that has emitted Waiting goes on
+	// to another key. Package warlocktest needs that to count the waiters of each.
+	OnWaitMoved func(from, to string)
+
 	mayExpire bool // the holder need not release the lock
 }
 
@@ -103,6 +107,13 @@ func (m MaxWait) attempts(o *CallOptions) int {
 }
 
 func (o *CallOptions) observed() bool { return len(o.Observers) > 0 }
+
+// withObservers returns a copy of o with other Observers.
+func (o *CallOptions) withObservers(observers []Observer) *CallOptions {
+	other := *o
+	other.Observers = observers
+	return &other
+}
 
 // currentLogger returns o.Logger, or else the current default logger.
 func (o *CallOptions) currentLogger() *slog.Logger {
@@ -138,6 +149,7 @@ func CheckTTL(key string, ttl time.Duration) error {
 type scope uint8
 
 const (
-	unscoped scope = iota // any goroutine, by Unlock
-	scoped                // the Do, TryDo, DoAll or LockAll that took it
+	unscoped  scope = iota // any goroutine, by Unlock
+	scoped                 // the Do, TryDo, DoAll or LockAll that took it
+	collected              // a DoAll or LockAll that may yet give it back; see call_several.go
 )

@@ -32,35 +32,33 @@ func (c caller) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
 
 // tryOrExplain is tryLock, but returns ErrNotAcquired and the holder if the lock is busy.
 func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
-	h, w, err := c.tryWithWaiter(ctx, mode, tryOnce)
+	var try *waiter
+	h, err := c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
+		try = w
+		return tryOnce(c, w)
+	})
 	if h != nil || err != nil {
 		return h, repanic(err)
 	}
 	refused := refusedError{op: opNames[mode].lock, key: c.backend.Key()}
-	return nil, c.withHolder(refused, w)
+	return nil, c.withHolder(refused, try)
 }
 
-// tryWithWaiter makes one attempt with p. If that fails, the waiter says why.
-func (c caller) tryWithWaiter(
-	ctx context.Context, mode Mode, p policy,
-) (h *Hold, try *waiter, err error) {
-	h, err = c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
-		try = w
-		return p(c, w)
-	})
-	return h, try, err
-}
-
-// waitInQueue waits until w has the lock, its context is done, or an error is permanent.
+// waitInQueue is the policy for caller.wait.
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
+	if c.wait(w) {
+		return w.result.hold, nil
+	}
+	return nil, c.callError(w)
+}
+
+// wait waits until w has the lock, its context is done, or an error is permanent.
+func (c caller) wait(w *waiter) (locked bool) {
 	w.enclosing = sectionOf(w.ctx)
 	if end := waitDeadline(w.ctx); !end.IsZero() {
 		w.end, w.length = end, time.Until(end)
 	}
-	if w.mayStart() && c.acquire(w.ctx, w) {
-		return w.result.hold, nil
-	}
-	return nil, c.callError(w)
+	return w.mayStart() && c.acquire(w.ctx, w)
 }
 
 // waitForever is waitInQueue for Lock, which panics on an error. It retries if too few
@@ -86,27 +84,14 @@ func tryOnce(c caller, w *waiter) (*Hold, error) {
 	return nil, c.callError(w)
 }
 
-// tryAlone is like tryOnce, but never waits for the attempt of another queue. That would hold back
-// the other requests of a [send.BatchGroup].
-func tryAlone(c caller, w *waiter) (*Hold, error) {
-	if c.attempt(w, c.attemptTimeout()) || w.foundBusy() {
-		return w.result.hold, nil
-	}
-	return nil, c.callError(w)
-}
-
 // tryRepeatedly makes up to Attempts attempts, RetryInterval apart.
 func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	done := c.cfg.group.track() // except between attempts
 	defer func() { done() }()
-	timeout := c.attemptTimeout // MaxWait ends w.ctx
-	if c.maxWait == NoWait {
-		timeout = c.tryTimeout
-	}
 	for n := 1; ; n++ {
 		previous := w.result
 		switch {
-		case c.attempt(w, timeout()):
+		case c.attempt(w, c.timeoutOfAttempt()):
 			return w.result.hold, nil
 		case n > 1 && w.ctx.Err() != nil && errors.Is(w.result.err, claim.ErrCutShort):
 			w.result = previous
@@ -120,20 +105,34 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		if w.result.err != nil {
 			c.reporter().requestFailed(w.result.err)
 		}
-		timer := c.cfg.clock.NewTimer(c.cfg.RetryInterval)
-		done()
-		select {
-		case <-timer.Chan():
-		case <-w.ctx.Done():
-		}
-		done = c.cfg.group.track()
-		timer.Stop()
+		done = c.cfg.pause(w.ctx, done)
 		if w.ctx.Err() != nil {
 			return nil, c.callError(w)
 		}
 		w.reset()
 		w.firstRefusal = 0 // a refusal must not hide that later attempts have failed
 	}
+}
+
+// pause waits for RetryInterval, or until ctx is done. The caller's work, which done ends, holds a
+// fake clock back. pause ends it once the timer is set, and begins it again afterwards.
+func (c *config) pause(ctx context.Context, done func()) (doneAgain func()) {
+	timer := c.clock.NewTimer(c.RetryInterval)
+	defer timer.Stop()
+	done()
+	select {
+	case <-timer.Chan():
+	case <-ctx.Done():
+	}
+	return c.group.track()
+}
+
+// timeoutOfAttempt returns the timeout for one attempt of a call whose context has its MaxWait.
+func (c caller) timeoutOfAttempt() time.Duration {
+	if c.maxWait == NoWait {
+		return c.tryTimeout()
+	}
+	return c.attemptTimeout()
 }
 
 // sharedAttempt is like attempt, but may be refused without a request of its own.
@@ -195,13 +194,23 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 		return false
 	}
 	ctx := w.ctx
-	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > timeout {
+	if !endsWithin(ctx, timeout) {
 		limited := lazyctx.WithTimeout(ctx, timeout)
 		defer limited.Stop()
 		ctx = limited
 	}
 	w.try = true
 	w.end, _ = ctx.Deadline()
+	return c.acquireOnce(ctx, w)
+}
+
+func endsWithin(ctx context.Context, d time.Duration) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && time.Until(deadline) <= d
+}
+
+// acquireOnce is acquire for the try w. ctx is w.ctx, limited to the time of the attempt.
+func (c caller) acquireOnce(ctx context.Context, w *waiter) bool {
 	locked := c.acquire(ctx, w)
 	if w.ctx.Err() == nil && errors.Is(w.result.err, claim.ErrCutShort) { // it has had all its time
 		w.result.err = claim.ErrNoReply

@@ -34,7 +34,7 @@ func (l *Lock) DemandLocked() claim.Demand {
 	d := claim.Demand{
 		Mode: s.claim.mode, Reserve: l.tokensToReserveLocked(), Retain: l.retains,
 		Contended: l.last.contended, Queue: s.claim.queued, Waits: &s.waiters.waits,
-		Unwanted: s.waiters.len == 0,
+		Unwanted: s.waiters.len == 0, Collects: s.waiters.len > 0 && s.waiters.first.scope == collected,
 	}
 	if s.waiters.len > 0 && s.onlyTries() {
 		d.TryEnd = s.waiters.last.end

@@ -13,6 +13,7 @@ import (
 	"github.com/warlock-go/warlock/internal/guard"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // This file ends a grant, and gives its ID to package cleanup.
@@ -32,30 +33,76 @@ func (l *Lock) beforeReleaseLocked(g *grant) {
 	}
 }
 
-// releaseInBackground is releaseGrant if no call waits for the result.
+// releaseInBackground releases g if no call waits for the result.
 func (l *Lock) releaseInBackground(ctx context.Context, g *grant) {
-	err := l.releaseGrant(ctx, g, unlockTimeout)
+	r := release{grant: g, timeout: unlockTimeout}
+	err := r.run(ctx)
 	if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
 		g.reporter().cleanupFailed("background", err)
 	}
 }
 
-// releaseGrant ends g's lease and releases the lock in Redis. It waits for at
-// most timeout, and not past the lease's deadline.
-func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration) (err error) {
-	defer func() { l.onReleased(g, err) }()
+// A release ends a grant's lease, and releases the lock in Redis. The zero value does nothing.
+type release struct {
+	grant   *grant
+	timeout time.Duration // of the wait for Redis, which also ends at the lease's deadline
+
+	// begin sets one of these.
+	unlock cleanup.Unlock
+	lost   error
+}
+
+// begin ends the lease, unless it has done so before.
+func (r *release) begin() {
+	g, cfg := r.grant, r.grant.lock.cfg
+	if r.unlock.Request != nil || r.lost != nil {
+		return
+	}
 	if g.isIdle() && g.user.Load().observed() {
 		g.reporter().emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.token})
 	}
-	deadline := g.lease.Deadline()
-	err = g.lease.Release()
-	switch {
+	expiry := g.lease.Deadline()
+	if r.lost = g.lease.Release(); r.lost != nil {
+		return
+	}
+	r.unlock = cleanup.Unlock{
+		Request: g.newRelease(), Deadline: time.Now().Add(r.timeout),
+		RetryFor: max(cfg.longestExpiry(), cfg.clock.Until(expiry)), // the key outlasts the lease
+	}
+	if cfg.clock == RealClock && expiry.Before(r.unlock.Deadline) { // a fake one knows no latency
+		r.unlock.Deadline = expiry
+	}
+	if g.mode == Read {
+		r.unlock.Delay = g.readers.releaseDelay
+	}
+}
+
+// addTo begins r, and has its request sent with b. It reports whether run will wait for Redis.
+func (r *release) addTo(ctx context.Context, b *send.Bundle) (waits bool) {
+	if r.grant == nil {
+		return false
+	}
+	if r.begin(); r.lost == nil {
+		r.unlock.Request.AddTo(ctx, b, r.unlock.Deadline)
+	}
+	return r.lost == nil
+}
+
+// run performs r, or what addTo has left of it.
+func (r *release) run(ctx context.Context) (err error) {
+	g := r.grant
+	if g == nil {
+		return nil
+	}
+	defer func() { g.lock.onReleased(g, err) }()
+	r.begin()
+	switch err = r.lost; {
 	case errors.Is(err, lease.ErrTaken) && g.remote.State != cleanup.Unknown:
 		g.releaser().Forget(g.remote) // nothing of it is left in Redis
 	case err != nil: // the lease is lost, but the key may outlive it
 		g.releaser().ReleaseAsync(g.remote)
 	default:
-		err = l.releaseValid(ctx, g, deadline, timeout)
+		err = g.releaser().Release(ctx, g.remote, r.unlock)
 	}
 	if errors.Is(err, protocol.ErrNotHeld) {
 		err = lease.ErrTaken
@@ -64,27 +111,10 @@ func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration
 	if err == nil || guard.IsPanic(err) {
 		return err
 	}
-	return l.backend.WrapError(opNames[g.mode].unlock, err)
+	return g.lock.backend.WrapError(opNames[g.mode].unlock, err)
 }
 
-// releaseValid releases g, whose lease would have lasted until deadline.
-func (l *Lock) releaseValid(
-	ctx context.Context, g *grant, deadline time.Time, timeout time.Duration,
-) error {
-	if l.cfg.clock == RealClock { // a fake clock is unrelated to network latency
-		timeout = min(timeout, time.Until(deadline))
-	}
-	u := cleanup.Unlock{
-		Request: g.newRelease(), Timeout: timeout,
-		RetryFor: max(l.cfg.longestExpiry(), l.cfg.clock.Until(deadline)), // the key outlasts the lease
-	}
-	if g.mode == Read {
-		u.Delay = g.readers.releaseDelay
-	}
-	return g.releaser().Release(ctx, g.remote, u)
-}
-
-// onReleased handles the end of releaseGrant. Retries may go on in the background.
+// onReleased handles the end of a release. Retries may go on in the background.
 func (l *Lock) onReleased(g *grant, err error) {
 	var released chan struct{}
 	l.dispatch(func(do []action) []action {
@@ -163,12 +193,17 @@ func (w *waiter) discardHold() <-chan struct{} {
 	go func() {
 		defer close(done)
 		err := l.unlock(context.Background(), h, g.mode, unlockTimeout)
-		if err != nil && !errors.Is(err, ErrLeaseLost) {
+		if !leavesNothing(err) {
 			l.reporterFor(w.opts).cleanupFailed("background", err)
 		}
 		l.afterEvent()
 	}()
 	return done
+}
+
+// leavesNothing reports whether the unlock of an unused hold needs no log line after err.
+func leavesNothing(err error) bool {
+	return err == nil || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrNotHeld)
 }
 
 // disown gives up a grant whose lease has ended. Its holder may never unlock: a program may let

@@ -37,7 +37,7 @@
 //
 // # Cleanup
 //
-// [Lock.releaseGrant] (cleanup.go) ends the lease, and gives the ID to package cleanup, which
+// A [release] (cleanup.go) ends the lease, and gives the ID to package cleanup, which
 // releases it in Redis. A claim that nobody needs gives its ID to that package itself.
 //
 // # Time

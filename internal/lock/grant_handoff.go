@@ -38,7 +38,7 @@ func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 	case g.finished || g.detached:
 		return false
 	case l.state.waiters.len == 0:
-		return g.retainLocked(now)
+		return !g.isCollected() && g.retainLocked(now)
 	case g.mode == Read || l.state.waiters.first.mode == Read:
 		return false
 	case !g.mayHandOff(now) || !g.nextHold(now):

@@ -18,7 +18,7 @@ type Hold struct {
 	exposed      atomic.Bool  // the user may have seen the Hold, so a hand-off needs a new one
 	status       atomic.Int32 // transferable, pinned or handedOff
 	lossReported atomic.Bool  // the Lost event was emitted
-	released     atomic.Bool  // Release was called
+	released     atomic.Bool  // Release was called, or it was lost while it was collected
 
 	values atomic.Pointer[context.Context] // given to Acquire; nil once the holder is done
 
@@ -141,7 +141,7 @@ func (l *Lock) Held(mode Mode) (h *Hold) {
 	g := l.state.grant
 	lost := l.state.lostReads
 	switch {
-	case g != nil && g.mode == mode && g.holders > 0:
+	case g != nil && g.mode == mode && g.holders > 0 && !g.isCollected():
 		h = g.hold
 	case mode == Read && len(lost) > 0:
 		h = lost[len(lost)-1].hold

@@ -72,7 +72,13 @@ func (r renewer) OnRenewal(left time.Duration, err error) {
 }
 
 func (r renewer) Log(message string, err error) (write func()) {
-	return r.grant.reporter().recordBackground(message, "", err)
+	g := r.grant
+	var isCollected bool
+	g.lock.locked(func() { isCollected = g.scope == collected })
+	if isCollected {
+		return nil
+	}
+	return g.reporter().recordBackground(message, "", err)
 }
 
 func (r renewer) OnLost(err error) (affectsHolder bool) {
@@ -80,6 +86,10 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 	l := r.grant.lock
 	var ended endedHold
 	l.dispatch(func(do []action) []action {
+		if g.isCollected() { // its call takes it again
+			g.hold.released.Store(true)
+			return l.state.onUnlock(g, true, do)
+		}
 		affectsHolder = g.holders > 0 && !g.user.Load().isNormalExpiry(err)
 		if affectsHolder {
 			g.disownTimer = time.AfterFunc(l.cfg.ttl, g.disown)

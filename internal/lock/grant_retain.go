@@ -206,24 +206,42 @@ func (l *Lock) releaseIdleLocked(do []action) []action {
 
 // Yield releases the grant if it is idle, and waits for all releases in flight.
 func (l *Lock) Yield(ctx context.Context) error {
-	return repanic(l.YieldNoPanic(OrBackground(ctx)))
+	l.checkInitialized()
+	ctx = OrBackground(ctx)
+	r := l.yieldIdle(ctx)
+	return repanic(l.afterYield(ctx, r.run(ctx)))
 }
 
-// YieldNoPanic is Yield, but returns a hook's panic as an error.
-func (l *Lock) YieldNoPanic(ctx context.Context) error {
-	l.checkInitialized()
-	var do []action
-	l.locked(func() {
-		do = l.releaseIdleLocked(nil)
-		if len(do) > 0 {
-			do = l.applyLocked(ctx, do)
-		}
-	})
-	for _, a := range do {
-		err := l.releaseGrant(ctx, a.grant, l.cfg.releaseTimeout(ctx))
-		if err != nil && !errors.Is(err, ErrLeaseLost) { // losing an idle grant harms nobody
-			return err
-		}
+// YieldAll is Yield for locks, which must come from one Template. It returns an error for each,
+// including a hook's panic.
+func YieldAll(ctx context.Context, locks []*Lock) []error {
+	errs := make([]error, len(locks))
+	releases := make([]release, len(locks))
+	send.Together(ctx, len(locks), func(i int, b *send.Bundle) (blocks bool) {
+		releases[i] = locks[i].yieldIdle(ctx)
+		return releases[i].addTo(ctx, b)
+	}, func(i int) { errs[i] = releases[i].run(ctx) })
+	for i, l := range locks {
+		errs[i] = l.afterYield(ctx, errs[i])
+	}
+	return errs
+}
+
+// yieldIdle returns the release of the grant, if that is idle.
+func (l *Lock) yieldIdle(ctx context.Context) (r release) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if do := l.releaseIdleLocked(nil); len(do) > 0 {
+		r = release{grant: l.applyLocked(ctx, do)[0].grant, timeout: l.cfg.releaseTimeout(ctx)}
+	}
+	return r
+}
+
+// afterYield returns the error of a yield whose own release has ended with err. It first waits for
+// other releases in flight.
+func (l *Lock) afterYield(ctx context.Context, err error) error {
+	if err != nil && !errors.Is(err, ErrLeaseLost) { // losing an idle grant harms nobody
+		return err
 	}
 	var released chan struct{}
 	l.locked(func() {
@@ -235,8 +253,6 @@ func (l *Lock) YieldNoPanic(ctx context.Context) error {
 	if released == nil {
 		return nil
 	}
-	resume := send.SuspendMember(ctx)
-	defer resume()
 	start := time.Now()
 	select {
 	case <-released:

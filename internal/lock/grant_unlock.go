@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // unlock ends the hold h or, if h is nil or has ended, one of the current holds in the given
 // mode. It waits for Redis for at most timeout, in real time. It returns a
 // hook's panic as an error.
-func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
+func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) error {
 	if p := l.permit; p != nil {
 		p.beforeRelease()
 		if p.replaced != nil {
@@ -21,34 +22,60 @@ func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Dura
 		}
 	}
 
-	// End the hold locally. A hand-off or retention happens here, without Redis.
+	var u unlocking
+	u.begin(ctx, l, h, mode, timeout)
+	return u.finish(ctx)
+}
+
+// unlockTogether unlocks n writers of one Template. at returns the arguments for Lock.unlock.
+func unlockTogether(ctx context.Context, n int, at func(i int) (*Lock, *Hold)) []error {
+	errs := make([]error, n)
+	all := make([]unlocking, n)
+	send.Together(ctx, n, func(i int, b *send.Bundle) (blocks bool) {
+		l, h := at(i)
+		all[i].begin(ctx, l, h, Write, unlockTimeout)
+		return all[i].release.addTo(ctx, b)
+	}, func(i int) { errs[i] = all[i].finish(ctx) })
+	return errs
+}
+
+// An unlocking is an unlock whose hold has ended locally.
+type unlocking struct {
+	ended   endedHold
+	release release // zero unless this was the last holder, and the grant was not kept
+}
+
+// begin ends the hold locally. A hand-off or retention happens here, without Redis.
+func (u *unlocking) begin(ctx context.Context, l *Lock, h *Hold, mode Mode, timeout time.Duration) {
 	var space [4]action
 	ended, do := l.endHold(ctx, h, mode, l.now(), space[:0])
 	if ended.hold == nil {
-		l.start(ctx, do)
-		return l.notHeldError(mode)
+		ended.err = l.notHeldError(mode)
 	}
-	if len(do) == 0 && !ended.reporter.opts.observed() {
-		return ended.lost
+	u.ended = ended
+	for _, a := range do {
+		if a.kind == doRelease && ended.hold != nil && a.grant == ended.hold.grant {
+			u.release = release{grant: a.grant, timeout: timeout}
+		} else {
+			l.start(ctx, []action{a})
+		}
 	}
+}
 
+// finish releases the grant in Redis, which passes the lock to the first waiting process and
+// notifies it. It then emits the events.
+func (u *unlocking) finish(ctx context.Context) (err error) {
+	ended := &u.ended
+	if ended.hold == nil || u.release.grant == nil && !ended.reporter.opts.observed() {
+		return ended.err
+	}
 	guard.Finally(func() error {
 		if ended.retained {
-			ended.reporter.emit(ctx, Event{Kind: Retained, Mode: mode, Fence: ended.hold.token})
+			ended.reporter.emit(ctx, Event{
+				Kind: Retained, Mode: ended.hold.grant.mode, Fence: ended.hold.token,
+			})
 		}
-		// If the grant was not kept, its last holder releases it in Redis, which
-		// passes the lock to the first waiting process and notifies it.
-		err = ended.lost
-		for _, a := range do {
-			if a.kind != doRelease || a.grant != ended.hold.grant {
-				l.start(ctx, []action{a})
-				continue
-			}
-			releaseErr := l.releaseGrant(ctx, a.grant, timeout)
-			if err == nil {
-				err = releaseErr
-			}
-		}
+		err = cmp.Or(ended.err, u.release.run(ctx))
 		return err
 	}, func(err error) { ended.emitReleased(ctx, err) }) // even after Goexit
 	return err
@@ -108,7 +135,7 @@ type endedHold struct {
 	hold     *Hold
 	reporter reporter
 	start    time.Time // when it began, or zero if observers were not told
-	lost     error     // why a reader's lease had already ended, if it had
+	err      error     // the lock was not held, or a reader's lease had already ended
 	retained bool      // the grant is now idle
 }
 
@@ -139,9 +166,9 @@ func (l *Lock) endHold(
 	}
 	ended = g.hold.takeEndedLocked()
 	if g != l.state.grant && !g.detached {
-		ended.lost = l.backend.WrapError(opNames[mode].unlock, g.lease.Err())
+		ended.err = l.backend.WrapError(opNames[mode].unlock, g.lease.Err())
 	}
-	keep := ended.lost == nil && g.holders == 1 && l.keepGrantLocked(g, now)
+	keep := ended.err == nil && g.holders == 1 && l.keepGrantLocked(g, now)
 	do = l.applyLocked(ctx, l.state.onUnlock(g, !keep, do))
 	ended.retained = keep && g.holders == 0
 	return ended, do
@@ -154,6 +181,8 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 	switch g := l.state.grant; {
 	case h != nil && h.isCurrentLocked():
 		return h.grant
+	case h != nil && h.released.Load(), g.isCollected() && mode == Write:
+		return nil
 	case h != nil && mode == Write && g != nil && g.scope == scoped:
 		return nil // another call has the lock, so h's holder has not locked again
 	case mode == Read && len(l.state.lostReads) > 0:

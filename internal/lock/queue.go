@@ -53,7 +53,7 @@ type waiter struct {
 
 	served  bool // result is final
 	blocked bool // at a gate, it has had to wait for more than its first request
-	follows bool // it is a try that has started no request, and waits for another call's
+	joined  bool // enqueueWith has queued it, and enqueue has yet to do the rest
 	scope   scope
 
 	ctx          context.Context
@@ -62,6 +62,7 @@ type waiter struct {
 	opts         *CallOptions
 	enclosing    *section      // from which ctx derives, or nil; not set for a try
 	wake         chan struct{} // closed when it is served; nil unless it has to sleep
+	sends        *claim.Claim  // whose request its goroutine is about to send, or nil
 	result       result
 	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
 	observed     observedCall
@@ -108,10 +109,8 @@ func (w *waiter) deliver(r result) {
 // foundBusy reports whether an attempt has failed only because the lock was busy.
 func (w *waiter) foundBusy() bool { return w.result.err == nil && w.ctx.Err() == nil }
 
-// hasWaitedForHolder reports whether w, which has given up, is known to have found the lock busy.
-func (w *waiter) hasWaitedForHolder() bool {
-	return w.result.waited || !w.result.refusal.At.IsZero()
-}
+// hasWaitedForHolder reports whether a call that has given up is known to have found the lock busy.
+func (r *result) hasWaitedForHolder() bool { return r.waited || !r.refusal.At.IsZero() }
 
 // Answer implements [busy.Try].
 func (w *waiter) Answer() (r busy.Refusal, locked bool) {
@@ -139,7 +138,6 @@ func (w *waiter) markWaiting() {
 func (w *waiter) reset() {
 	w.wake = nil
 	w.served = false
-	w.follows = false
 	w.permit = nil
 	w.result.hold = nil
 	w.result.permanent = false

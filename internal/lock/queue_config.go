@@ -9,6 +9,7 @@ import (
 
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/collect"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/quorum"
@@ -72,6 +73,15 @@ func (c *config) maxIdle() time.Duration { return min(c.Retention, 2*c.ttl/3) }
 
 // longestExpiry returns the expiry that the key has when a call returns with the lock.
 func (c *config) longestExpiry() time.Duration { return max(c.ttl, c.MinHold) }
+
+// newBudget returns the budget of a call for several locks that begins now.
+func (c *config) newBudget() collect.Budget {
+	life := MaxTTL
+	if renewals := c.renewFor(); renewals >= 0 {
+		life = max(c.ttl, renewals)
+	}
+	return collect.NewBudget(time.Now(), c.ttl, life)
+}
 
 // In a batched group, a renewal may be sent early by up to the TTL over jitterDivisor. Leases that
 // were granted together then drift further apart with each renewal.

@@ -56,7 +56,7 @@ func (l *Lock) wasInTheWayLocked(g *grant) bool {
 // currentHolderLocked returns the holder as far as this process knows.
 func (l *Lock) currentHolderLocked() busy.Refusal {
 	if g := l.state.blocker(Read); g != nil {
-		return g.asRefusal().WithLocalHolder()
+		return g.asLocalRefusal()
 	}
 	if g := l.state.grant; g != nil && g.holders > 0 {
 		return g.asRefusal()
@@ -70,7 +70,7 @@ func (l *Lock) explainLocked(w *waiter) (known bool) {
 	r := &w.result
 	if g := l.state.blocker(w.mode); g != nil {
 		r.err = nil
-		r.refusal = g.asRefusal().WithLocalHolder()
+		r.refusal = g.asLocalRefusal()
 		return true
 	}
 	r.refusal, known, r.err = l.last.explain(w.firstRefusal)

@@ -13,6 +13,7 @@ import (
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/driver"
 	"github.com/warlock-go/warlock/internal/notify"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Lock is one lock key in this process. It passes each event to its state machine under mu, and
@@ -104,13 +105,6 @@ func (l *Lock) unused() bool {
 	return retired
 }
 
-// Lost reports whether a goroutine holds l for writing and its lease has ended.
-func (l *Lock) Lost() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.state.hasWriter() && l.state.grant.lease.Err() != nil
-}
-
 func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions, scope scope) *Hold {
 	if !l.hasGrant.Load() || ctx.Err() != nil {
 		return nil
@@ -149,36 +143,54 @@ func (l *Lock) refuses(mode Mode) bool {
 }
 
 func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
-	var own *claim.Claim // whose request w sends
-	l.locked(func() {
-		var space [4]action
-		do := space[:0]
-		s := &l.state
-		w.firstRefusal = cmp.Or(w.firstRefusal, l.firstRefusalLocked())
-		if s.grant != nil && !s.hasWriter() { // a writer's unlock checks the lease
-			do = l.checkGrantAgeLocked(l.now(), do)
-		}
-		if l.claim != nil && s.claim.mode == w.mode && !w.try {
-			l.claim.InheritLocked()
-		}
-		do = s.onEnqueue(w, do)
-		requests := slices.ContainsFunc(do, action.isRequest)
-		if requests && l.maySendLocked(w) {
-			l.sender = w
-		}
-		l.performLocked(w.ctx, do)
-		l.updateClaimLocked()
-		if l.sender == w {
-			own = l.claim
-		} else if !w.served {
-			w.follows = w.try && !requests
-			l.prepareSleepLocked(w)
-		}
-	})
+	if !w.joined {
+		l.join(w)
+	}
+	own := w.sends
+	w.joined, w.sends = false, nil
 	if own != nil && !own.Run(ctx) {
 		l.locked(func() { l.endSendingLocked(w) })
 	}
 	return own != nil
+}
+
+// enqueueWith begins enqueue for the try w, and adds its request to b if it has one. It reports
+// whether w has yet to be served.
+func (l *Lock) enqueueWith(ctx context.Context, w *waiter, b *send.Bundle) (waits bool) {
+	l.join(w)
+	w.joined = true
+	if w.sends != nil {
+		w.sends.AddTo(ctx, b, w.end)
+		return true
+	}
+	return w.wake != nil
+}
+
+// join adds w to the queue. If that needs a request which w may send, it sets w.sends.
+func (l *Lock) join(w *waiter) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var space [4]action
+	do := space[:0]
+	s := &l.state
+	w.firstRefusal = cmp.Or(w.firstRefusal, l.firstRefusalLocked())
+	if s.grant != nil && !s.hasWriter() { // a writer's unlock checks the lease
+		do = l.checkGrantAgeLocked(l.now(), do)
+	}
+	if l.claim != nil && s.claim.mode == w.mode && !w.try {
+		l.claim.InheritLocked()
+	}
+	do = s.onEnqueue(w, do)
+	if slices.ContainsFunc(do, action.isRequest) && l.maySendLocked(w) {
+		l.sender = w
+	}
+	l.performLocked(w.ctx, do)
+	l.updateClaimLocked()
+	if l.sender == w {
+		w.sends = l.claim
+	} else if !w.served {
+		l.prepareSleepLocked(w)
+	}
 }
 
 // maySendLocked reports whether w may send a request on its own goroutine. See [claim.Claim.Run].

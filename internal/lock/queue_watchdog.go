@@ -102,6 +102,9 @@ func (l *Lock) onWatchdog() {
 	var wait *longWait
 	l.dispatch(func(do []action) []action {
 		l.watchdog.stopLocked()
+		if l.state.grant.isCollected() { // it is given back in time
+			l.watchdog.noteMoveLocked()
+		}
 		if l.state.waiters.len > 0 {
 			wait = l.watchdog.checkLocked(l.cfg, l.currentHolderLocked(), l.last.err, l.otherHoldLocked)
 			l.startWatchdogLocked()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/redistest"
+	"github.com/warlock-go/warlock/internal/test/sendtest"
 )
 
 // A connection may lead to a master that was demoted. Its data may be stale, so it must not
@@ -70,6 +71,7 @@ func TestReplicaDoesNotRefuseABatch(t *testing.T) {
 		b.each(2, acquireCall)
 		s.Do("REPLICAOF", "127.0.0.1", port) // nothing listens there, so it keeps its data
 		defer s.Do("REPLICAOF", "NO", "ONE")
-		b.batch(b.serve(0, tryWith("READONLY")), b.serve(1, tryWith("READONLY")))
+		refused := tryWith("READONLY")
+		sendtest.Together(t.Context(), b.serve(0, refused), b.serve(1, refused))
 	})
 }

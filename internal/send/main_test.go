@@ -14,6 +14,7 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
+	"github.com/warlock-go/warlock/internal/test/sendtest"
 )
 
 func TestMain(m *testing.M) {
@@ -33,7 +34,7 @@ var request = protocol.Request{ID: holder, TTL: anHour}
 
 func pipelined(t *testing.T, p *send.Pipeline, key string) *protocol.Lock {
 	t.Helper()
-	l, err := protocol.New(p, key)
+	l, err := protocol.New(sendtest.Sender{Sender: p}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,18 +84,19 @@ func acquireAll(t *testing.T, p *send.Pipeline, keys []string) *sync.WaitGroup {
 	return forEach(t, p, keys, func(l *protocol.Lock) { grant(t, l) })
 }
 
-// inOneBatch calls f for the lock of each key, in one batch group.
+// inOneBatch calls f for the lock of each key, in one batch.
 func inOneBatch(
 	t *testing.T, p *send.Pipeline, keys []string, f func(context.Context, *protocol.Lock),
 ) {
-	ctx, leave := send.NewBatchGroup(t.Context(), len(keys))
-	forEach(t, p, keys, func(l *protocol.Lock) {
-		defer leave()
-		f(ctx, l)
-	}).Wait()
+	var fs []func(context.Context)
+	for _, key := range keys {
+		l := pipelined(t, p, key)
+		fs = append(fs, func(ctx context.Context) { f(ctx, l) })
+	}
+	sendtest.Together(t.Context(), fs...)
 }
 
-// acquireBatch acquires keys in one batch group. Each must be granted.
+// acquireBatch acquires keys in one batch. Each must be granted.
 func acquireBatch(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 	t.Helper()
 	inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {

@@ -16,6 +16,7 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
+	"github.com/warlock-go/warlock/internal/test/sendtest"
 )
 
 // The requests of a batch whose reply is lost are sent again. An acquisition then reports that a
@@ -62,11 +63,11 @@ func TestNoRetryAfterContextEnds(t *testing.T) {
 		c := send.Echo("lock")
 		c.Retry = send.Tracked
 		c.Call = new(send.Call) // so that Send waits for the result
-		grouped, leave := send.NewBatchGroup(ctx, 1)
-		defer leave()
-		if err := p.Send(grouped, c).Err; !driver.IsUnanswered(err) {
-			t.Errorf("got %v, want an unanswered command", err)
-		}
+		sendtest.Together(ctx, func(ctx context.Context) {
+			if err := (sendtest.Sender{Sender: p}).Send(ctx, c).Err; !driver.IsUnanswered(err) {
+				t.Errorf("got %v, want an unanswered command", err)
+			}
+		})
 	})
 }
 
@@ -108,7 +109,7 @@ func TestBatchThatIsPartlyRejectedAsReadOnly(t *testing.T) {
 				return cmp.Or(next(cmds[1:]), cmds[0].Err())
 			}))
 			inOneBatch(t, p, numbered("lock:", 3), func(ctx context.Context, l *protocol.Lock) {
-				if err := p.Send(ctx, send.Echo(l.Key())).Err; err != nil {
+				if err := (sendtest.Sender{Sender: p}).Send(ctx, send.Echo(l.Key())).Err; err != nil {
 					t.Error(err)
 				}
 			})

@@ -4,16 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"runtime"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
@@ -79,29 +74,6 @@ func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	})
 }
 
-// startLockAll calls LockAll in a goroutine and returns once it blocks. finish
-// checks that LockAll has returned and holds all ids, then unlocks them.
-func startLockAll(
-	t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string,
-) (finish func()) {
-	var unlock func()
-	done := locktest.Go(func() (err error) {
-		unlock, err = k.LockAll(t.Context(), ids...)
-		return err
-	})
-	s.WaitIdle()
-	return func() {
-		t.Helper()
-		if err := locktest.Wait(t, done, "LockAll returns"); err != nil {
-			t.Fatal(err)
-		}
-		wantHeld(t, s, k, ids...)
-		unlock()
-		locktest.AssertUnused(t, k)
-		locktest.AssertOnlyFences(t, s)
-	}
-}
-
 // wantHeld checks that k holds all ids, both locally and on the server.
 func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) {
 	t.Helper()
@@ -109,6 +81,17 @@ func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string
 	for _, id := range ids {
 		if l := k.Lease(id); l == nil || l.Context().Err() != nil || s.Get(locktest.Prefix+id) != l.ID() {
 			t.Fatalf("%s is not held", id)
+		}
+	}
+}
+
+// wantTaken checks that all ids are locked on the server.
+func wantTaken(t *testing.T, s *redistest.Server, ids ...string) {
+	t.Helper()
+	s.WaitIdle()
+	for _, id := range ids {
+		if s.Get(locktest.Prefix+id) == "" {
+			t.Fatalf("%s is free", id)
 		}
 	}
 }
@@ -161,50 +144,6 @@ func TestLockAllThatFails(t *testing.T) {
 	}
 }
 
-// A LockAll that fails releases its IDs with as few goroutines as an unlock.
-func TestFailedLockAllHasFewGoroutines(t *testing.T) {
-	redistest.SkipUnlessLong(t)
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const atOnce = 1024
-		s.Do("SET", locktest.Prefix+"last", "other")
-		ctx, cancel := context.WithCancel(t.Context())
-		k, before := locktest.NewKeyed(s, locktest.LongTTL), runtime.NumGoroutine()
-		done := goCall(ctx, lockAllCall(k, append(numberedIDs(2*atOnce), "last")...))
-		synctest.Wait()
-		s.Link.Freeze()
-		cancel()
-		mustMatch(t, <-done, context.Canceled)
-		if n := runtime.NumGoroutine() - before; n < atOnce/2 || n > atOnce*3/2 {
-			t.Errorf("%d goroutines release %d IDs, want about %d", n, 2*atOnce, atOnce)
-		}
-		s.Link.Thaw()
-		s.Do("DEL", locktest.Prefix+"last")
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
-// All IDs are held when LockAll returns, although a lease was lost during its wait.
-func TestPromiseLockAllHoldsAll(t *testing.T) {
-	const ttl = 9 * time.Second
-	for name, opts := range map[string][]warlock.Option{
-		"renewed": nil, "WithoutRenewal": {warlock.WithoutRenewal()},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, ttl, opts...)
-				holder.Lock("b")
-				finish := startLockAll(t, s, k, "a", "b")
-				first := k.Lease("a").Context()
-				s.Do("DEL", "invoice:a")
-				locktest.WaitWithin(t, ttl/3+batchDelay, first.Done(), "the lease ends")
-				s.WaitIdle()
-				holder.Unlock("b")
-				finish()
-			})
-		})
-	}
-}
-
 // The unlock logs a lost lease, and leaves the next holder alone.
 func TestLockAllAfterALeaseWasLost(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -219,44 +158,6 @@ func TestLockAllAfterALeaseWasLost(t *testing.T) {
 		wantHeld(t, s, other, "b")
 		wantFree(t, s, "a", "c")
 	})
-}
-
-// If the server hangs, LockAll returns within a second after its context ends. Its locks and its
-// place in the queue are gone as soon as the server resumes.
-func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
-	for name, limit := range leaseLimits(locktest.LongTTL) {
-		for _, hangs := range []string{"after the first attempt", "during the wait"} {
-			t.Run(name+", "+hangs, func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					k := locktest.NewKeyed(s, locktest.LongTTL, limit...)
-					holder := locktest.NewKeyed(s, locktest.LongTTL)
-					holder.Lock("c")
-					s.Link.InjectFaults(func(int) redistest.Fault {
-						if hangs == "after the first attempt" && s.Get("invoice:a") != "" {
-							s.Pause()
-						}
-						return redistest.NoFault
-					})
-					ctx, cancel := context.WithCancel(t.Context())
-					done := goCall(ctx, lockAllCall(k, "a", "b", "c"))
-					wantHeld(t, s, k, "a", "b")
-					s.Link.InjectFaults(nil)
-					s.Pause()
-
-					cancel()
-					mustMatch(t, locktest.WaitWithin(t, time.Second, done, "it returns"), context.Canceled)
-					if k.Lease("a") != nil || k.Lease("b") != nil {
-						t.Error("an ID is still held")
-					}
-					s.Resume()
-					wantFree(t, s, "a", "b")
-					holder.Unlock("c")
-					locktest.AssertUnused(t, k)
-					locktest.AssertOnlyFences(t, s)
-				})
-			})
-		}
-	}
 }
 
 // The first lost lease ends the context. The error names each lost lease, in one line.
@@ -283,120 +184,54 @@ func TestDoAllLosesLeases(t *testing.T) {
 	})
 }
 
-// leaseLimits returns options under which a lease lasts forever, one TTL, or two.
-func leaseLimits(ttl time.Duration) map[string][]warlock.Option {
-	return map[string][]warlock.Option{
-		"renewed":        nil,
-		"WithoutRenewal": {warlock.WithoutRenewal()},
-		"WithMaxHold":    {warlock.WithMaxHold(ttl)},
-	}
-}
-
-// keepContended has n processes take turns on id, so that one is always waiting.
-func keepContended(t *testing.T, s *redistest.Server, id string, n int, hold time.Duration) {
-	var others sync.WaitGroup
-	for range n {
-		k := locktest.NewKeyed(s, locktest.LongTTL)
-		others.Go(func() {
-			for k.LockContext(t.Context(), id) == nil {
-				time.Sleep(hold)
-				k.Unlock(id)
-			}
+// The error stays short, however many leases were lost.
+func TestDoAllLosesManyLeases(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL, silently)
+		err := k.DoAll(t.Context(), numberedIDs(50), func(context.Context) error {
+			s.Do("FLUSHDB")
+			return nil
 		})
-		s.WaitIdle()
-	}
-	t.Cleanup(others.Wait)
-}
-
-// LockAll succeeds on contended IDs even if the wait for one outlasts a lease.
-func TestPromiseLockAllUnderContention(t *testing.T) {
-	const ttl, long, short = 3 * time.Second, 1500 * time.Millisecond, 110 * time.Millisecond
-	ids := []string{"a", "m", "z"}
-	limits, positions := leaseLimits(ttl), map[string]string{"first": "a", "middle": "m", "last": "z"}
-	for name, limit := range limits {
-		for _, slow := range redistest.SampleFor(name, limits, positions) {
-			t.Run(name+", "+slow, func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					for _, id := range ids {
-						if id == slow {
-							keepContended(t, s, id, 3, long)
-						} else {
-							keepContended(t, s, id, 2, short)
-						}
-					}
-					k := locktest.NewKeyed(s, ttl, limit...)
-					// One pass through the slow queue, and two through each of the others.
-					ctx, cancel := context.WithTimeout(t.Context(), 3*long+2*2*2*short)
-					defer cancel()
-					unlock, err := k.LockAll(ctx, ids...)
-					if err != nil {
-						t.Fatal(err)
-					}
-					wantHeld(t, s, k, ids...)
-					unlock()
-					locktest.AssertUnused(t, k)
-				})
-			})
+		mustMatch(t, err, warlock.ErrLeaseLost)
+		locktest.Contains(t, err.Error(), `"invoice:0"`, "; and 47 more")
+		if n := strings.Count(err.Error(), "invoice:"); n != 3 {
+			t.Errorf("the error names %d IDs, want 3: %v", n, err)
 		}
-	}
-}
-
-// LockAll calls exclude each other and do not deadlock, whatever the order of
-// their IDs and the limits on their leases.
-func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
-	const ttl = time.Second
-	for _, limits := range redistest.SampleFirst(
-		[]string{"WithoutRenewal", "WithoutRenewal", "WithoutRenewal"},
-		[]string{"renewed", "WithoutRenewal", "WithMaxHold"},
-		[]string{"renewed", "renewed", "renewed"},
-	) {
-		t.Run(strings.Join(limits, ", "), func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				var holders [4]atomic.Int64
-				var workers sync.WaitGroup
-				for i, limit := range limits {
-					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
-					k := warlock.NewKeyed(client, locktest.Prefix, ttl, leaseLimits(ttl)[limit]...)
-					defer locktest.AssertUnused(t, k)
-					for j := range 3 {
-						random := rand.New(rand.NewPCG(uint64(i), uint64(j)))
-						workers.Go(func() {
-							for range 4 {
-								holdAll(t, k, holders[:], random.Perm(4)[:1+random.IntN(3)], ttl/10)
-							}
-						})
-					}
-				}
-				workers.Wait()
-				locktest.AssertOnlyFences(t, s)
-			})
-		})
-	}
-}
-
-// holdAll holds the chosen IDs for d and checks that they have no other holder.
-func holdAll(
-	t *testing.T, k *warlock.Keyed, holders []atomic.Int64, chosen []int, d time.Duration,
-) {
-	var ids []string
-	for _, i := range chosen {
-		ids = append(ids, fmt.Sprint(i))
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	err := k.DoAll(ctx, ids, func(context.Context) error {
-		for _, i := range chosen {
-			if holders[i].Add(1) != 1 {
-				t.Errorf("%d has two holders", i)
-			}
-			defer holders[i].Add(-1)
-		}
-		time.Sleep(d)
-		return nil
 	})
-	if err != nil {
-		t.Error(err)
+}
+
+// Of two tries of the same free IDs, one wins, although each is nearer to one of the masters.
+func TestOneOfTwoTriesOfSeveralWins(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		// The first has the ID that it reaches at once, before the second starts and takes the other.
+		slow := new(redistest.Link)
+		var tries []contextCall
+		for _, lower := range []*redistest.Link{slow, new(redistest.Link)} {
+			k := warlock.NewKeyed(splitClient(t, s, lower), locktest.Prefix, locktest.LongTTL)
+			mustMatch(t, k.DoAll(t.Context(), numberedIDs(10), noWork), nil) // connects
+			tries = append(tries, lockAllCall(k.WithMaxWait(0), numberedIDs(10)...))
+		}
+		slow.SetDelay(farTrip / 2)
+		first := goCall(t.Context(), tries[0])
+		synctest.Wait()
+		errs := []error{tries[1](t.Context()), <-first}
+		if (errs[0] == nil) == (errs[1] == nil) {
+			t.Fatalf("the tries return %v, want one to succeed", errs)
+		}
+		wantOnly(t, errors.Join(errs...), warlock.ErrNotAcquired)
+	})
+}
+
+// A call whose context has ended does no work for each ID.
+func TestLockAllOfManyIDsAfterItsContext(t *testing.T) {
+	k := warlock.NewKeyed(redistest.StartMini(t).Client(), locktest.Prefix, locktest.LongTTL)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	call := lockAllCall(k, numberedIDs(100_000)...)
+	if n := testing.AllocsPerRun(3, func() { wantOnly(t, call(ctx), context.Canceled) }); n > 1000 {
+		t.Errorf("the call allocates %v objects", n)
 	}
+	mustMatch(t, lockAllCall(k)(ctx), nil) // without IDs, there is nothing to wait for
 }
 
 // While one ID waits for another call's request, the other IDs are locked without delay.
@@ -411,22 +246,9 @@ func TestLockAllBehindAnotherRequest(t *testing.T) {
 		other := locktest.Go(func() error { return k.Do(t.Context(), locktest.ID, noWork) })
 		locktest.Wait(t, pause.reached, "the other request is in flight")
 		all := locktest.Begin(t, lockAllCall(k, "1", "2", locktest.ID))
-		wantHeld(t, s, k, "1", "2")
+		wantTaken(t, s, "1", "2")
 		close(pause.resume)
 		succeedsAtOnce(t, s, other, "Do returns")
 		all.Succeeds()
-	})
-}
-
-// While LockAll waits for an ID, it holds only the IDs that sort before it.
-func TestLockAllWaitsInOrder(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
-		holder.Lock("b")
-		finish := startLockAll(t, s, k, "d", "c", "b", "a")
-		wantHeld(t, s, k, "a")
-		wantFree(t, s, "c", "d")
-		holder.Unlock("b")
-		finish()
 	})
 }

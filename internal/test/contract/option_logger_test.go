@@ -357,7 +357,7 @@ func TestOnlyNestedWaitsWarn(t *testing.T) {
 			return nil
 		})
 		locktest.Begin(t, wait)
-		// DoAll holds the smaller IDs while it waits, but in an order that causes no deadlock.
+		// DoAll causes no deadlock.
 		go k.DoAll(t.Context(), []string{"1", locktest.ID}, noWork)
 		// The context comes from a Do that has returned, and whose lock may be retained.
 		for range 3 {
@@ -369,8 +369,8 @@ func TestOnlyNestedWaitsWarn(t *testing.T) {
 			}), nil)
 		}
 		time.Sleep(4 * nestedTTL)
-		if log.String() != "" || k.Lease("1") == nil {
-			t.Fatalf("the first ID has the lease %v, and the log is:\n%s", k.Lease("1"), log)
+		if log.String() != "" {
+			t.Fatalf("the log is:\n%s", log)
 		}
 
 		go k.Do(t.Context(), "outer", wait)

@@ -1,0 +1,100 @@
+// Package collect decides for how long a call for several IDs may keep those that it has collected,
+// while it waits for another. It only calculates: the caller supplies the time.
+//
+// The call tries all the IDs that it lacks. If some are busy, it waits in the queue of the first,
+// in byte order, and at once gives back the later ones that it has just got. When its wait ends, it
+// tries the rest again. A wait is in order if every ID that the call holds sorts before the awaited
+// one, and otherwise out of order.
+//
+// Keeping the collected IDs for the whole wait would block what nobody uses, and one slow holder
+// would spread to all IDs. Keeping none would starve a call whose IDs are never free together. So:
+//
+//	A call keeps its IDs for a small share of the time that it had waited for them. Then it
+//	gives them back, but keeps its place in the queue. Each time, that share doubles.
+//
+// So its first wait holds nothing, and a call that keeps losing holds on for longer. Out of order,
+// it also gives them back if one wait takes a quarter of that time, or a twelfth of the TTL.
+//
+// # No deadlock
+//
+// In a cycle of calls that each wait for an ID of the next, the IDs cannot increase all the way
+// around. So one call waits out of order, and gives its IDs back.
+//
+// # No livelock, and no starvation
+//
+// Assume that there are finitely many callers, and that each function that runs under a lock ends.
+//
+// Then every wait for an ID has a bound that does not depend on the shares. The queues are fair, so
+// it is enough to bound each hold, from the last ID down. A call that holds an ID and is not yet
+// using it waits at most once for each of its other IDs: out of order, which is bounded by the TTL,
+// or for a later ID, which is bounded by induction.
+//
+// A call that gives its IDs back out of order waits for an earlier ID than it had. So after a few
+// such steps it waits in order, and it stays in order for as long as it keeps its IDs. It cannot
+// lose for ever, because its time soon exceeds the sum of those bounds.
+//
+// # Other versions
+//
+// Both proofs need of other calls only that each of their waits is in order or has a bound. That
+// is true of released versions, which keep their IDs for the whole of a wait in order, and of a
+// program that locks single IDs in byte order.
+//
+// # Leases that end
+//
+// A lease without renewal, or with a maximum hold, must still be useful when the call returns. So
+// the time stops growing at a third of its life, and a call may starve if two of its IDs always
+// take longer than that.
+package collect
+
+import "time"
+
+const (
+	// firstShare is small enough that waiting calls hold an ID for a negligible part of its time. It
+	// reaches 1 after eight losses. A fixed share does not work: the whole time waited slows
+	// transfers between a few accounts by a quarter, and a sixteenth starves a call for 12 busy IDs.
+	firstShare = 1.0 / 256
+
+	// A lease may be a third of its TTL old when a waiter learns of the grant. So if the call keeps
+	// it for a third of its life, a third is left.
+	lifeDivisor = 3
+
+	// Of two calls that wait for each other, the one that is out of order must give way first.
+	// Otherwise they could swap their IDs again and again.
+	outOfOrderDivisor = 4
+
+	// minWait gives the share something to double on a clock that is coarse, or virtual.
+	minWait = time.Millisecond
+)
+
+// A Budget is the time for which one call may keep its IDs. It is not safe for concurrent use.
+type Budget struct {
+	ttl, life time.Duration
+	began     time.Time
+
+	share float64       // of the next collection
+	since time.Time     // when the current one began
+	total time.Duration // for which that may last
+}
+
+// NewBudget returns the Budget of a call that begins now. Its leases have that ttl, and last for
+// life if they are not lost.
+func NewBudget(now time.Time, ttl, life time.Duration) Budget {
+	return Budget{ttl: ttl, life: life, began: now, share: firstShare, since: now}
+}
+
+// Restart records that a wait has ended, after which the call has only the awaited ID.
+func (b *Budget) Restart(now time.Time) {
+	waited := max(now.Sub(b.began), minWait)
+	b.total = time.Duration(min(b.share*float64(waited), float64(b.life/lifeDivisor)))
+	b.since = now
+	b.share *= 2
+}
+
+// InOrder returns for how long the call may keep its IDs, if it begins a wait in order now. The
+// result may be negative.
+func (b *Budget) InOrder(now time.Time) time.Duration { return b.total - now.Sub(b.since) }
+
+// OutOfOrder is InOrder for a wait out of order.
+func (b *Budget) OutOfOrder(now time.Time) time.Duration {
+	return min(b.InOrder(now), min(b.total, b.ttl/lifeDivisor)/outOfOrderDivisor)
+}
