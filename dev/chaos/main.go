@@ -81,6 +81,7 @@ type options struct {
 	permits   bool
 	acquire   bool
 	crowds    bool
+	orders    bool
 	adversary bool
 	stale     bool
 	recovery  bool
@@ -111,6 +112,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	flags.BoolVar(&o.recovery, "recovery", false,
 		"with -sim: runs that must recover from a spike, a server pause or packet loss")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
+	flags.BoolVar(&o.orders, "orders", false, "with -sim: only seeds with calls for all IDs")
 	flags.BoolVar(&o.crowds, "crowd", false,
 		"with -sim: only runs with bursts of callers that have short deadlines")
 	flags.BoolVar(&o.permits, "semaphore", false,
@@ -144,6 +146,9 @@ func (o *options) check(rest []string) error {
 		return errors.New("-recovery is for -sim, without -adversary, -stale or -crowd")
 	case o.acquire && (!o.simulate || o.quorums):
 		return errors.New("-acquire is for -sim, without -quorum")
+	case o.orders && (!o.simulate || o.adversary || o.stale || o.recovery || o.acquire || o.permits ||
+		o.seed >= sim.FirstAdversary):
+		return errors.New("-orders is for -sim with ordinary seeds, without -acquire or -semaphore")
 	case o.crowds && (!o.simulate || o.adversary):
 		return errors.New("-crowd is for -sim, without -adversary")
 	case o.crowds && o.seed >= sim.FirstAdversary:

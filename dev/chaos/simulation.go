@@ -26,6 +26,7 @@ func runSimulation(ctx context.Context, o options, self string, stdout, stderr i
 		Program: program, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
 		Stories: o.keep != "",
 		Quorums: o.quorums, Permits: o.permits, Acquire: o.acquire, Crowds: o.crowds,
+		Orders: o.orders,
 		Progress: func(t *sim.Totals) {
 			bar.show(fmt.Sprintf("%d runs, %d ops, %d failed",
 				t.Runs, t.Ops, len(t.Failed)), t.Grants)

@@ -1,6 +1,9 @@
 package checker
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // An Event is an event reported to a process's Observer.
 type Event struct {
@@ -54,7 +57,7 @@ func checkEvents(h *History) []Violation {
 		if !p.Observed {
 			continue
 		}
-		f.checkOpEvents(o, byOp[call{o.Process, o.Number}])
+		f.checkOpEvents(o, byOp[call{o.Process, cmp.Or(o.Call, o.Number)}])
 		reported := count(byHold[hold{lock{o.Process, o.Key}, o.Token}], EventLost) > 0
 		expires := o.Expires && !o.Taken // a deleted key is a loss even without renewal
 		switch {
@@ -140,12 +143,13 @@ func (l *lockEvents) checkHolds(read bool) {
 	}
 }
 
-// checkOpEvents finds events that differ from what o saw. It skips the release of
-// a reader or anonymous permit, which may be attributed to another holder, and
-// multi-lock calls, where one ID may have several events of each kind.
+// checkOpEvents finds events of o's call that differ from what o saw. It skips the release of
+// a reader or anonymous permit, which may be attributed to another holder, and of a
+// multi-lock call, whose unlock may have no context.
 func (f *Findings) checkOpEvents(o *Op, events []*Event) {
 	if o.Multi {
-		return
+		isForOtherID := func(e *Event) bool { return e.Kind == EventAcquired && e.Key != o.Key }
+		events = slices.DeleteFunc(slices.Clone(events), isForOtherID)
 	}
 	acquired, refused := count(events, EventAcquired), count(events, EventNotAcquired)
 	wrong := o.granted() && (acquired != 1 || refused != 0) ||
@@ -154,7 +158,7 @@ func (f *Findings) checkOpEvents(o *Op, events []*Event) {
 		f.Add(o.Key, "%s caused %d acquisitions, %d refusals and %d waits as events", o, acquired,
 			refused, count(events, EventWaiting))
 	}
-	if o.Read && !o.Single || o.Anonymous || !o.granted() {
+	if o.Read && !o.Single || o.Multi || o.Anonymous || !o.granted() {
 		return
 	}
 	other := func(e *Event) bool { return e.Fence != 0 && e.Fence != o.Token }

@@ -73,6 +73,7 @@ type Op struct {
 	Single    bool   // the op has a lock value of its own, as with Acquire
 	Scoped    bool   // the call is Do or RDo, which unlocks the hold that it took
 	Multi     bool   // the call locks several IDs, and may release some while waiting
+	Call      int    // if so, the number of its first op, to which all its events belong
 	Limited   bool   // renewal may stop before the hold ends
 	Expires   bool   // Acquire without renewal: expiry is not reported as a loss
 	Bounded   bool   // the call waits at most the process's MaxWait

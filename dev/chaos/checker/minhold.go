@@ -72,7 +72,7 @@ func (h *History) acquiredAfter(o *Op) (at Instant) {
 	switch {
 	case h.exempt(o.Slot, StopsProcess, o.Called, o.Granted): // its clock may have stopped
 		return 0
-	case h.zeroLatency() && !o.Multi: // it returns at the instant of the grant
+	case h.zeroLatency(): // it returns at the instant of its last grant
 		return o.Granted
 	}
 	at, won := o.Called, h.wonBy(o)

@@ -38,6 +38,7 @@ func (w *world) run(p *process, ops int) {
 		})
 	}
 	p.runCrowds()
+	p.runOrders()
 	if w.stream != nil {
 		p.load.Go(func() { w.stream.run(p) })
 	}
@@ -156,7 +157,7 @@ func (p *process) runChoices(c choices, r, apiRand *rand.Rand, g int) {
 		return
 	}
 	if c.method == lockMulti {
-		p.lockAll(c, r, g)
+		p.newMultiLock(c, g, func(int) bool { return r.IntN(3) > 0 }).run()
 		return
 	}
 	a := p.newAttempt(c, g)

@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/warlock-go/warlock"
@@ -20,13 +19,13 @@ type multiLock struct {
 	ended    func() time.Time // when the call's context ended, or zero
 }
 
-// newMultiLock returns a call for a random subset of the IDs at one site.
-func (p *process) newMultiLock(c choices, r *rand.Rand, g int) *multiLock {
+// newMultiLock returns a call for the chosen IDs at the site of c's key.
+func (p *process) newMultiLock(c choices, g int, isChosen func(key int) bool) *multiLock {
 	s := &multiLock{choices: c, process: p, keyed: p.keyed[p.siteOf(c.key)]}
 	c.read = false
 	for key := range p.keys {
 		id, ok := p.locks[key].(string)
-		if ok && p.siteOf(key) == p.siteOf(c.key) && r.IntN(3) > 0 {
+		if ok && p.siteOf(key) == p.siteOf(c.key) && isChosen(key) {
 			c.key = key
 			a := p.newAttempt(c, g)
 			a.Kind = lockAll
@@ -36,14 +35,15 @@ func (p *process) newMultiLock(c choices, r *rand.Rand, g int) *multiLock {
 				a.Kind = doAll
 			}
 			s.attempts, s.ids = append(s.attempts, a), append(s.ids, id)
+			a.Call = s.attempts[0].Number
 		}
 	}
 	return s
 }
 
-// lockAll locks several IDs of a Keyed at once.
-func (p *process) lockAll(c choices, r *rand.Rand, g int) {
-	s := p.newMultiLock(c, r, g)
+// run makes the call, and holds and unlocks its IDs.
+func (s *multiLock) run() {
+	p, c := s.process, s.choices
 	if len(s.ids) == 0 {
 		return
 	}

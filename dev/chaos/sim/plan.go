@@ -41,6 +41,7 @@ type Plan struct {
 	NewLimits  bool          // processes change the limits of their semaphores
 	Acquire    bool          // about half of the processes use Acquire and TryAcquire
 	Linger     time.Duration // longest time for which a holder stays after losing its lease
+	Orders     bool          // calls for all IDs compete with rivals; see orders.go
 	Crowds     []Crowd
 	Faults     []Fault
 	Attack     *Attack // nil unless an adversary controls the network
@@ -79,6 +80,9 @@ func (p *Plan) String() string {
 	}
 	if p.Linger > 0 {
 		s += fmt.Sprintf(", holders linger for up to %v", p.Linger)
+	}
+	if p.Orders {
+		s += ", with orders"
 	}
 	if p.Observed {
 		s += ", observed"
@@ -320,6 +324,7 @@ func (p *Plan) drawFeatures() {
 	p.drawLinger()
 	p.drawTries()
 	p.drawClosedPools()
+	p.drawOrders()
 }
 
 // drawRetention draws the retention time, which is 0 in half of the runs. With

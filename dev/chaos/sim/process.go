@@ -189,6 +189,8 @@ func (p *process) makeLocks() {
 		switch kind := key % 3; {
 		case p.plan.hasSemaphores(p.number):
 			p.locks = append(p.locks, p.newSemaphore(key))
+		case p.plan.Orders:
+			p.locks = append(p.locks, name[len(prefix):])
 		case kind == 0:
 			p.locks = append(p.locks, warlock.NewMutex(client, name, ttl, p.options()...))
 		case kind == 1 && p.slot%2 == 0:

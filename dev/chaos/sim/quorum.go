@@ -389,7 +389,7 @@ func (p *process) makeQuorumLocks() {
 	p.keyed = []*warlock.Keyed{k}
 	for key := range p.keys {
 		name := p.nameOf(key)
-		if key%3 == 0 {
+		if key%3 == 0 && !p.plan.Orders {
 			p.locks = append(p.locks, p.newMutex(name))
 		} else {
 			p.locks = append(p.locks, name[len(prefix):])

@@ -106,6 +106,9 @@ func (w *world) finishOrKill() (stuck []string) {
 		w.finish()
 	}()
 	ops := w.plan.Processes * w.plan.Goroutines * w.plan.Ops
+	if w.plan.Orders {
+		ops += rivalsPerKey * keysOfRun * fewRivalOps
+	}
 	longerHolds := time.Duration(ops) * (w.plan.MinHold + w.plan.Linger)
 	longest := time.NewTimer(3*w.plan.span() + 5*time.Minute + longerHolds + w.plan.drainTime())
 	defer longest.Stop()

@@ -37,6 +37,7 @@ type Search struct {
 	Permits  bool          // only seeds whose plans have semaphores
 	Acquire  bool          // only seeds whose plans use Acquire
 	Crowds   bool          // only seeds whose plans have crowds
+	Orders   bool          // only seeds whose plans have orders
 	Progress func(*Totals) // called after each seed, if not nil
 }
 
@@ -98,6 +99,7 @@ func (s *Search) job(i, workers uint64) job {
 		From: s.From + i, Step: workers, Most: (s.Most + int(workers-1-i)) / int(workers),
 		Again: s.Again, Shrinks: s.Shrinks, Stories: s.Stories,
 		Quorums: s.Quorums, Permits: s.Permits, Acquire: s.Acquire, Crowds: s.Crowds,
+		Orders: s.Orders,
 	}
 }
 

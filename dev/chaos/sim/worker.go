@@ -40,6 +40,7 @@ type job struct {
 	Permits    bool   // only seeds with semaphores
 	Acquire    bool   // only seeds that use Acquire
 	Crowds     bool   // only seeds with crowds
+	Orders     bool   // only seeds with orders
 }
 
 // A Result is the result of one seed.
@@ -110,7 +111,7 @@ func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 	for n, seed := 0, j.From; j.Most == 0 || n < j.Most; seed += j.Step {
 		plan := NewPlan(seed)
 		if j.Quorums && !plan.Quorum || j.Permits && plan.Limits == nil ||
-			j.Acquire && !plan.Acquire || j.Crowds && plan.Crowds == nil {
+			j.Acquire && !plan.Acquire || j.Crowds && plan.Crowds == nil || j.Orders && !plan.Orders {
 			continue
 		}
 		n++

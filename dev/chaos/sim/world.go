@@ -34,6 +34,9 @@ type world struct {
 	unanswered atomic.Int64 // requests that have ended without a reply
 	garbage    atomic.Int64 // scripts run since the last collection
 
+	orders      atomic.Int64 // that have yet to be served
+	rivalsTired atomic.Bool  // one of their rivals has stopped before that
+
 	mu          sync.Mutex // guards the fields below
 	all         []*process
 	masters     []*server // by site

@@ -16,7 +16,7 @@ func Seeds() []uint64 {
 	for _, seed := range []uint64{2, 13, 15, 3, 43, 6, 46, 54, 35, 38} {
 		seeds = append(seeds, 20_000_000_000+seed)
 	}
-	return slices.Concat(seeds, bugs, crowds, checkerLimits)
+	return slices.Concat(seeds, bugs, crowds, orders, checkerLimits)
 }
 
 // bugs have each found a bug in the library.
@@ -67,6 +67,12 @@ var crowds = []uint64{
 	2553, // a served waiter was stuck in a request of its own
 
 	1704371623, // a try did not wait for a recall while a server of the quorum had not replied
+}
+
+// orders have calls for all IDs, which always have rivals.
+var orders = []uint64{
+	12143, 12260, // an order starves, on a server and on a quorum, unless it keeps its IDs
+	12035, 12305, // with a long minimum hold and crashes, and with lost frames
 }
 
 // checkerLimits are correct runs at the limits of the checkers.

@@ -43,7 +43,7 @@ redis.call('ZADD', writes and 'writers' or 'readers', deadline, name)
 return redis.call('INCR', name)`
 
 var (
-	api       = flag.String("api", "Keyed", "Keyed for a lock; Semaphore or Acquire for permits")
+	api       = flag.String("api", "Keyed", "Keyed or LockAll; Semaphore or Acquire for permits")
 	id        = flag.String("id", "1", "the ID to lock in the Keyed")
 	deadlines = flag.Bool("deadlines", false, "give each wait a deadline")
 )
@@ -71,7 +71,7 @@ func main() {
 	}
 	running, stop := context.WithCancel(context.Background())
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); stop() }()
-	if *api != "Keyed" {
+	if *api == "Semaphore" || *api == "Acquire" {
 		worker{name, servers[0], ledger, ttl}.takePermits(running)
 		return
 	}
@@ -108,6 +108,13 @@ func lockOnce(k *warlock.Keyed, ledger redis.UniversalClient, name string, write
 	lock, lease, unlock, holders := k.LockContext, k.Lease, k.UnlockContext, "writers"
 	if !writes {
 		lock, lease, unlock, holders = k.RLockContext, k.RLease, k.RUnlockContext, "readers"
+	} else if *api == "LockAll" {
+		var unlockAll func()
+		lock = func(ctx context.Context, id string) (err error) {
+			unlockAll, err = k.LockAll(ctx, "last", id, "0")
+			return err
+		}
+		unlock = func(context.Context, string) error { unlockAll(); return nil }
 	}
 	ctx := context.Background()
 	if err := withDeadlines(func(ctx context.Context) error { return lock(ctx, *id) }); err != nil {
