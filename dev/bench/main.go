@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	runBudget  = 20 * time.Minute // for all cases together
+	runBudget  = 25 * time.Minute // for all cases together
 	caseBudget = 22 * time.Second // for a case to bring its control within the goal
 	caseLimit  = 75 * time.Second // for a case to bring its control within the tolerance
 )

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
-	"slices"
 	"time"
 )
 
@@ -20,10 +19,13 @@ type mix struct {
 type role struct {
 	name        string // if not "", the share of its calls that were served gets a row
 	callers     int
-	choose      func(caller, keys int) []int
+	choose      chooser
 	work, pause time.Duration
 	limit       time.Duration // of a wait; 0 for none
 }
+
+// A chooser picks some of that many keys, for the next call of one of a role's callers.
+type chooser func(r *rand.Rand, caller, keys int) []int
 
 const (
 	mixClients    = 4
@@ -33,7 +35,10 @@ const (
 var (
 	hall = mix{keys: 200, period: 6 * time.Second, roles: []role{
 		{callers: 16, choose: someOf(2, 20), work: 5 * ms, pause: 100 * ms},
-		{name: "requests", callers: 32, choose: someOf(1, 1), work: 5 * ms, pause: 50 * ms, limit: 250 * ms},
+		{
+			name: "requests", callers: 32, choose: someOf(1, 1), work: 5 * ms, pause: 50 * ms,
+			limit: 250 * ms,
+		},
 		{callers: 2, choose: someOf(1, 1), work: 3 * time.Second},
 	}}
 	transfers = mix{keys: 20, period: 2 * time.Second, roles: []role{
@@ -41,27 +46,31 @@ var (
 	}}
 	starving = mix{keys: 12, period: 4 * time.Second, roles: []role{
 		{callers: 1, choose: someOf(12, 12), work: 20 * ms},
-		{callers: 24, choose: func(i, keys int) []int { return []int{i / 2} }, work: 20 * ms},
+		{callers: 24, choose: ownKey, work: 20 * ms},
 	}}
 )
 
 // someOf chooses between least and most keys at random.
-func someOf(least, most int) func(caller, keys int) []int {
-	return func(_, keys int) []int { return rand.Perm(keys)[:least+rand.N(most-least+1)] }
+func someOf(least, most int) chooser {
+	return func(r *rand.Rand, _, keys int) []int { return r.Perm(keys)[:least+r.IntN(most-least+1)] }
 }
 
+func ownKey(_ *rand.Rand, caller, keys int) []int { return []int{caller % keys} }
+
 // compare returns a case for libs, of which the first is warlock. A trial takes seconds, so it has
-// few rounds.
+// few rounds. In each, the callers of all libraries choose the same keys.
 func (m mix) compare(libs ...library) measureFunc {
 	return func(e env, p plan) (result, error) {
 		shares := make(map[string][]float64) // by the name of their row
+		seed := rand.Uint64()
 		prepare := func(e env, lib library) trial {
+			seeds := rand.New(rand.NewPCG(seed, 0))
 			var clients []doAll
 			for range mixClients {
 				clients = append(clients, lib.connectAll(e))
 			}
 			return func() (sample, error) {
-				tallies, err := m.run(e, clients)
+				tallies, err := m.run(e, clients, seeds.Uint64())
 				for i, r := range m.roles {
 					row := lib.name + ": " + r.name
 					shares[row] = append(shares[row], 100*tallies[i].served/tallies[i].ended)
@@ -94,7 +103,7 @@ type tally struct {
 }
 
 // run runs m for one period, and returns a tally for each role.
-func (m mix) run(e env, clients []doAll) ([]tally, error) {
+func (m mix) run(e env, clients []doAll, seed uint64) ([]tally, error) {
 	keys, sections := numberedKeys(m.keys), make([]section, m.keys)
 	end := time.Now().Add(e.scale(m.period))
 	var callers []*mixCaller
@@ -102,7 +111,7 @@ func (m mix) run(e env, clients []doAll) ([]tally, error) {
 		for n := range r.callers {
 			callers = append(callers, &mixCaller{
 				role: r, roleIndex: i, index: n, do: clients[len(callers)%len(clients)],
-				keys: keys, sections: sections,
+				random: rand.New(rand.NewPCG(seed, uint64(len(callers)))), keys: keys, sections: sections,
 			})
 		}
 	}
@@ -115,7 +124,9 @@ func (m mix) run(e env, clients []doAll) ([]tally, error) {
 	tallies := make([]tally, len(m.roles))
 	for _, c := range callers {
 		t := &tallies[c.roleIndex]
-		*t = tally{t.served + c.tally.served, t.ended + c.tally.ended, slices.Concat(t.waits, c.tally.waits)}
+		t.served += c.tally.served
+		t.ended += c.tally.ended
+		t.waits = append(t.waits, c.tally.waits...)
 	}
 	return tallies, err
 }
@@ -126,6 +137,7 @@ type mixCaller struct {
 	roleIndex int
 	index     int // within the role
 	do        doAll
+	random    *rand.Rand
 	keys      []string
 	sections  []section
 	tally     tally
@@ -155,9 +167,11 @@ func (c *mixCaller) run(ctx context.Context, e env, end time.Time) error {
 }
 
 // call locks some keys by the deadline, and calls work with them.
-func (c *mixCaller) call(ctx context.Context, deadline time.Time, work func()) (served bool, _ error) {
+func (c *mixCaller) call(
+	ctx context.Context, deadline time.Time, work func(),
+) (served bool, _ error) {
 	var keys []string
-	for _, i := range c.role.choose(c.index, len(c.keys)) {
+	for _, i := range c.role.choose(c.random, c.index, len(c.keys)) {
 		inner := work
 		keys, work = append(keys, c.keys[i]), func() { c.sections[i].visit(1, inner) }
 	}

@@ -26,8 +26,8 @@ var warlockDoAll = library{name: "warlock", connectAll: func(e env) doAll {
 	}
 }}
 
-// redislockMulti is the only peer that locks several keys in one call.
-var redislockMulti = library{name: "redislock, 5 ms", connectAll: func(e env) doAll {
+// redislockMulti is the only peer that locks several keys in one call. It retries every 5 ms.
+var redislockMulti = library{name: "redislock", connectAll: func(e env) doAll {
 	c := redislock.New(e.newRedis(e.addrs[0]))
 	opts := &redislock.Options{RetryStrategy: redislock.LinearBackoff(5 * ms)}
 	return func(ctx context.Context, keys []string, f func()) error {
