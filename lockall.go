@@ -7,8 +7,9 @@ import "context"
 // for [Mutex.LockContext], it holds none of the IDs.
 //
 // LockAll cannot deadlock with another LockAll, whatever the order of the IDs.
-// While it waits for one ID, it may hold others. If all are free, up to 1024 take
-// one or two round trips for each server.
+// While it waits for one ID, it holds others only briefly, and for longer each time
+// that it has had to give them back. A limit on the wait covers the whole call. If
+// all are free, up to 1024 take one or two round trips for each server.
 func (k *Keyed) LockAll(ctx context.Context, ids ...string) (unlock func(), err error) {
 	return k.table.LockAll(ctx, ids, k.maxWait)
 }

@@ -36,7 +36,7 @@ type Event struct {
 	TTL time.Duration
 
 	// Waited reports whether the call emitted EventWaiting (EventAcquired,
-	// EventNotAcquired).
+	// EventNotAcquired). A call for several IDs sets it in only one event.
 	Waited bool
 
 	// Owner is the label of the holder that the call waited for, if known
@@ -53,6 +53,9 @@ type EventKind int
 // Every call that locks emits either EventAcquired or EventNotAcquired, preceded
 // by one EventWaiting if it has to wait. Every EventAcquired is followed by one
 // EventReleased when the lock is unlocked, even if the lease was lost.
+//
+// DoAll and LockAll emit an EventAcquired for each ID once they have all, or one
+// EventNotAcquired for the ID that was in their way.
 const (
 	// EventWaiting means that a call started to wait.
 	EventWaiting EventKind = iota + 1

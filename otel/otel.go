@@ -13,7 +13,8 @@
 // The Prometheus names are in parentheses.
 //
 //   - warlock.lock.wait.duration (warlock_lock_wait_duration_seconds):
-//     time until a call acquired the lock or gave up
+//     time until a call acquired the lock or gave up; a DoAll or LockAll that
+//     succeeds counts once for each ID
 //   - warlock.lock.hold.duration (warlock_lock_hold_duration_seconds):
 //     time from acquisition to unlock
 //   - warlock.lock.renewal.slack (warlock_lock_renewal_slack_seconds):

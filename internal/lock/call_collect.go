@@ -2,14 +2,12 @@ package lock
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/guard"
 	"github.com/warlock-go/warlock/internal/lazyctx"
-	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -154,7 +152,7 @@ func (s *several) giveBackAfter(d time.Duration) (stop func() (kept bool)) {
 		return func() bool { return false }
 	}
 	done := make(chan struct{})
-	timer := time.AfterFunc(d, func() {
+	timer := time.AfterFunc(lease.TimerDelay(RealClock, d), func() {
 		defer close(done)
 		defer s.cfg.group.track()()
 		giveBack(s.ctx, holds)
@@ -210,60 +208,6 @@ func (s *several) pause() {
 		l.reporterFor(s.opts).requestFailed(err)
 	}
 	s.idle = s.cfg.pause(s.ctx, s.idle)
-}
-
-// extendToMinHold makes every key last for the minimum hold, and reports whether it has. The claims
-// have not done that, because the call might never have got the other locks.
-func (s *several) extendToMinHold() bool {
-	if s.cfg.MinHold == 0 {
-		return true
-	}
-	var short []int
-	now := s.cfg.clock.Now()
-	for i, w := range s.got {
-		if w.result.hold.grant.lease.Remaining(now) < s.cfg.MinHold {
-			short = append(short, i)
-		}
-	}
-	for step := range slices.Chunk(short, send.MaxTogether) {
-		if !s.extend(step) {
-			return false
-		}
-	}
-	return true
-}
-
-// extend is extendToMinHold for the locks of step.
-func (s *several) extend(step []int) (ok bool) {
-	began := time.Now()
-	ctx, end, stop := s.limitStep(step)
-	defer stop()
-	calls, errs := make([]send.Call, len(step)), make([]error, len(step))
-	renew := func(n int) {
-		r := renewer{s.got[step[n]].result.hold.grant}.request(s.cfg.MinHold)
-		r.Call = &calls[n]
-		_, errs[n] = s.locks[step[n]].backend.Renew(ctx, r)
-	}
-	send.Together(s.ctx, len(step), func(n int, b *send.Bundle) (blocks bool) {
-		if !s.cfg.group.claims.OnQuorum {
-			calls[n].Detach = true
-			b.Add(&calls[n], end, nil)
-			renew(n)
-		}
-		return true
-	}, renew)
-	for n, i := range slices.Backward(step) {
-		switch err := errs[n]; {
-		case err == nil:
-		case errors.Is(err, ErrNotHeld):
-			s.miss(i, result{err: errEndedEarly})
-		case ctx.Err() != nil:
-			s.miss(i, result{err: claim.NoReplySince(began)})
-		default:
-			s.miss(i, result{err: err, permanent: protocol.KindOf(err) != protocol.KindTransient})
-		}
-	}
-	return errors.Join(errs...) == nil
 }
 
 // drop marks lock i to be given back, if s has it.

@@ -91,8 +91,8 @@ type CallOptions struct {
 	Observers []Observer
 	Attempts  int // limits the attempts of LockContext, which then does not queue
 
-	// OnWaitMoved, if not nil, is told when a call for several locks that has emitted Waiting goes on
-	// to another key. Package warlocktest needs that to count the waiters of each.
+	// OnWaitMoved, if not nil, is called when a call for several locks that has emitted Waiting moves
+	// on to another key. Package warlocktest needs that to count the waiters of each.
 	OnWaitMoved func(from, to string)
 
 	mayExpire bool // the holder need not release the lock

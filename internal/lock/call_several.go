@@ -11,8 +11,9 @@ import (
 )
 
 // This file makes the locking of several Locks one call, with one outcome. call_collect.go gets the
-// locks. Until it has all, its holds have the scope collected, and belong to no user: they cause no
-// event and no minimum hold, no other call can see or end them, and a lost one is simply dropped.
+// locks, and call_adopt.go gives them to the user. Until then the holds have the scope collected,
+// and belong to nobody: they cause no event and no minimum hold, no other call can see or end them,
+// and a lost one is simply dropped.
 
 // A several is one call that write-locks several Locks of a Template. It belongs to the caller's
 // goroutine.
@@ -83,36 +84,6 @@ func (s *several) holds() []*Hold {
 		}
 	}
 	return holds
-}
-
-// errEndedEarly is why a call does not have a lock that it had collected.
-var errEndedEarly = errors.New("its lease ended before the call had all its locks")
-
-// adopt gives all the holds to the user, or fails because a lease has ended.
-func (s *several) adopt() bool {
-	for i, w := range s.got {
-		if !w.result.hold.adopt(s.opts) {
-			for _, w := range s.got[:i] {
-				g := w.result.hold.grant
-				g.lock.locked(func() { g.setUserLocked(s.quiet, collected) })
-			}
-			s.miss(i, result{err: errEndedEarly})
-			return false
-		}
-	}
-	return true
-}
-
-// adopt gives the collected hold h to user, unless its lease has ended.
-func (h *Hold) adopt(user *CallOptions) bool {
-	g := h.grant
-	g.lock.mu.Lock()
-	defer g.lock.mu.Unlock()
-	if g.lease.Err() != nil {
-		return false
-	}
-	g.setUserLocked(user, scoped)
-	return true
 }
 
 // An obstacle is why a call does not have all its locks: what it has met at one of them.

@@ -82,7 +82,8 @@ func (r *release) addTo(ctx context.Context, b *send.Bundle) (waits bool) {
 	if r.grant == nil {
 		return false
 	}
-	if r.begin(); r.lost == nil {
+	r.begin()
+	if r.lost == nil {
 		r.unlock.Request.AddTo(ctx, b, r.unlock.Deadline)
 	}
 	return r.lost == nil

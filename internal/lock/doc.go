@@ -9,6 +9,7 @@
 // the queue, and sleep until it is served. If its context or its limit (call_maxwait.go) ends
 // first, [caller.giveUp] calls the queue's dequeue, and call_errors.go says why. call_policy.go
 // decides how often it tries. Calls come from call_mutex.go, call_semaphore.go and call_bykey.go.
+// call_several.go has the one call that waits in several queues, for LockAll.
 //
 // # Queue
 //
@@ -43,7 +44,7 @@
 // # Time
 //
 // The injected clock times what users can observe of a lease or a wait. Real time
-// bounds the waits for Redis, whose latency a fake clock knows nothing about. A timer on the
-// injected clock is stopped before the last call that needs it returns, because users' tests
-// count those timers.
+// bounds the waits for Redis, whose latency a fake clock knows nothing about, and whatever must end
+// although such a clock stands still. A timer on the injected clock is stopped before the last call
+// that needs it returns, because users' tests count those timers.
 package lock

@@ -40,7 +40,7 @@ type Bundle struct {
 	deadline time.Time // the earliest that Add was given
 }
 
-// An operation is one of those of a Bundle.
+// An operation is one pair of calls, to begin and to finish.
 type operation struct {
 	index    int
 	ready    chan<- *operation
@@ -84,7 +84,7 @@ func (b *Bundle) run(ctx context.Context, from, to int, begin func(int, *Bundle)
 	}
 	var timeout <-chan time.Time
 	if b.send() {
-		timer := time.NewTimer(time.Until(b.deadline))
+		timer := time.NewTimer(max(time.Until(b.deadline), 1)) // see lease.TimerDelay
 		defer timer.Stop()
 		timeout = timer.C
 	}
