@@ -4,7 +4,8 @@ import "context"
 
 // LockAll locks all of ids for writing, ignoring duplicates, and returns a function
 // that unlocks them. Call that function exactly once. After an error, which is as
-// for [Mutex.LockContext], it holds none of the IDs.
+// for [Mutex.LockContext], it holds none of the IDs, although releases may go on in
+// the background.
 //
 // LockAll cannot deadlock with another LockAll, whatever the order of the IDs.
 // While it waits for one ID, it holds others only briefly, and for longer each time

@@ -73,6 +73,7 @@ var cases = []benchCase{
 	{"sizes", sizes},
 	{"hall", hall.compare(warlockDoAll, redislockMulti)},
 	{"transfers", transfers.compare(warlockDoAll, redislockMulti)},
+	{"pair", pair.compare(warlockDoAll, redislockMulti)},
 	{"starving", starving.compare(warlockDoAll, redislockMulti)},
 	{"permit", rates(alone, warlockSemaphore(5), sortedSet(5))},
 	{"permits", rates(load{clients: 8, goroutines: 1, permits: 5, work: work},

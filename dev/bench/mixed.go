@@ -44,6 +44,9 @@ var (
 	transfers = mix{keys: 20, period: 2 * time.Second, roles: []role{
 		{callers: 32, choose: someOf(2, 2), work: 10 * ms},
 	}}
+	pair = mix{keys: 2, period: time.Second, roles: []role{
+		{callers: mixClients, choose: someOf(2, 2), work: 10 * ms},
+	}}
 	starving = mix{keys: 12, period: 4 * time.Second, roles: []role{
 		{callers: 1, choose: someOf(12, 12), work: 20 * ms},
 		{callers: 24, choose: ownKey, work: 20 * ms},

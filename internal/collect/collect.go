@@ -12,8 +12,13 @@
 //	A call keeps its IDs for a small share of the time that it had waited for them. Then it
 //	gives them back, but keeps its place in the queue. Each time, that share doubles.
 //
-// So its first wait holds nothing, and a call that keeps losing holds on for longer. Out of order,
-// it also gives them back if one wait takes a quarter of that time, or a twelfth of the TTL.
+// So its first wait holds nothing, and a call that keeps losing holds on for longer. Later waits
+// start with a few round trips at least. Out of order, the call also gives its IDs back if one wait
+// takes a quarter of its time, or a twelfth of the TTL.
+//
+// A server that does not answer must not block the IDs of other servers either. So a call that has
+// some IDs waits for the other replies only as long as it has waited so far, or a second if that is
+// longer. Then it treats the first ID without a reply as busy.
 //
 // # No deadlock
 //
@@ -49,10 +54,10 @@ package collect
 import "time"
 
 const (
-	// firstShare is small enough that waiting calls hold an ID for a negligible part of its time. It
+	// The first share is so small that waiting calls hold an ID for a negligible part of its time. It
 	// reaches 1 after eight losses. A fixed share does not work: the whole time waited slows
 	// transfers between a few accounts by a quarter, and a sixteenth starves a call for 12 busy IDs.
-	firstShare = 1.0 / 256
+	shareDivisor = 256
 
 	// A lease may be a third of its TTL old when a waiter learns of the grant. So if the call keeps
 	// it for a third of its life, a third is left.
@@ -62,8 +67,13 @@ const (
 	// Otherwise they could swap their IDs again and again.
 	outOfOrderDivisor = 4
 
-	// minWait gives the share something to double on a clock that is coarse, or virtual.
-	minWait = time.Millisecond
+	// That takes round trips: both calls try, one gives way, and the other is granted its ID. A call
+	// that kept its own for less would always give way too. minTrip is for a virtual network.
+	minTrips = 4
+	minTrip  = time.Microsecond
+
+	// minReplyTime is longer than the replies of working servers are apart.
+	minReplyTime = time.Second
 )
 
 // A Budget is the time for which one call may keep its IDs. It is not safe for concurrent use.
@@ -71,7 +81,7 @@ type Budget struct {
 	ttl, life time.Duration
 	began     time.Time
 
-	share float64       // of the next collection
+	scale float64       // doubles with each collection
 	since time.Time     // when the current one began
 	total time.Duration // for which that may last
 }
@@ -79,15 +89,16 @@ type Budget struct {
 // NewBudget returns the Budget of a call that begins now. Its leases have that ttl, and last for
 // life if they are not lost.
 func NewBudget(now time.Time, ttl, life time.Duration) Budget {
-	return Budget{ttl: ttl, life: life, began: now, share: firstShare, since: now}
+	return Budget{ttl: ttl, life: life, began: now, scale: 1, since: now}
 }
 
-// Restart records that a wait has ended, after which the call has only the awaited ID.
-func (b *Budget) Restart(now time.Time) {
-	waited := max(now.Sub(b.began), minWait)
-	b.total = time.Duration(min(b.share*float64(waited), float64(b.life/lifeDivisor)))
+// Restart records that a wait has ended, after which the call has only the awaited ID. trip is how
+// long a request takes.
+func (b *Budget) Restart(now time.Time, trip time.Duration) {
+	first := max(now.Sub(b.began)/shareDivisor, minTrips*max(trip, minTrip))
+	b.total = time.Duration(min(b.scale*float64(first), float64(b.life/lifeDivisor)))
 	b.since = now
-	b.share *= 2
+	b.scale *= 2
 }
 
 // InOrder returns for how long the call may keep its IDs, if it begins a wait in order now. The
@@ -97,4 +108,10 @@ func (b *Budget) InOrder(now time.Time) time.Duration { return b.total - now.Sub
 // OutOfOrder is InOrder for a wait out of order.
 func (b *Budget) OutOfOrder(now time.Time) time.Duration {
 	return min(b.InOrder(now), min(b.total, b.ttl/lifeDivisor)/outOfOrderDivisor)
+}
+
+// ForReplies returns for how long the call may keep its IDs from now on, while it waits for Redis
+// to answer its tries of the others.
+func (b *Budget) ForReplies(now time.Time) time.Duration {
+	return max(now.Sub(b.began), minReplyTime)
 }

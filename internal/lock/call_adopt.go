@@ -39,19 +39,20 @@ func (s *several) extendToMinHold() bool {
 // extend is extendToMinHold for the locks of step.
 func (s *several) extend(step []int) (ok bool) {
 	began := time.Now()
-	ctx, end, stop := s.limitStep(step)
+	ctx, _, stop := s.limitStep(step)
 	defer stop()
+	end, _ := ctx.Deadline()
 	calls, errs := make([]send.Call, len(step)), make([]error, len(step))
 	renew := func(n int) {
 		r := renewer{s.got[step[n]].result.hold.grant}.request(s.cfg.MinHold)
 		r.Call = &calls[n]
 		_, errs[n] = s.locks[step[n]].backend.Renew(ctx, r)
 	}
-	send.Together(s.ctx, len(step), func(n int, b *send.Bundle) (blocks bool) {
+	send.Together(ctx, len(step), func(n int, b *send.Bundle) (blocks bool) {
 		if !s.cfg.group.claims.OnQuorum {
 			calls[n].Detach = true
 			b.Add(&calls[n], end, nil)
-			renew(n)
+			renew(n) // this only adds the request, and the second call gets its reply
 		}
 		return true
 	}, renew)

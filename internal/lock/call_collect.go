@@ -3,8 +3,10 @@ package lock
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/guard"
 	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/lease"
@@ -17,8 +19,10 @@ import (
 // collect gets all the locks for the user, or returns the call's error.
 func (s *several) collect() error {
 	attempts := s.maxWait.attempts(s.opts)
+	delays := claim.PollBackoff
 	for n := 1; ; n++ {
-		if s.tryRest() && s.extendToMinHold() && s.adopt() {
+		hasAll := s.tryRest()
+		if hasAll && s.extendToMinHold() && s.adopt() {
 			return nil
 		}
 		switch i := s.obstacle.index; {
@@ -26,7 +30,9 @@ func (s *several) collect() error {
 		case n == attempts:
 			return s.caller(i).attemptsError(s.failed(), n)
 		case attempts > 0:
-			s.pause()
+			s.pause(s.cfg.RetryInterval)
+		case hasAll: // nothing is busy, so no queue would slow the retries down
+			s.pause(delays.NextJittered())
 		default:
 			s.waitFor(i)
 		}
@@ -81,15 +87,17 @@ func (s *several) nextStep(from int) (step []int) {
 // attempt makes one attempt on each lock of step, and reports whether it has got all. It drops
 // those that it has got behind the first that it has not.
 func (s *several) attempt(step []int) bool {
-	ctx, end, stop := s.limitStep(step)
+	ctx, onLocked, stop := s.limitStep(step)
 	defer stop()
+	end, _ := ctx.Deadline()
 	tries := make([]waiter, len(step))
-	send.Together(s.ctx, len(step), func(n int, b *send.Bundle) (blocks bool) {
+	send.Together(ctx, len(step), func(n int, b *send.Bundle) (blocks bool) {
 		tries[n] = waiter{mode: Write, ctx: s.ctx, opts: s.quiet, scope: collected, try: true, end: end}
 		return s.locks[step[n]].enqueueWith(ctx, &tries[n], b)
 	}, func(n int) {
 		if s.caller(step[n]).acquireOnce(ctx, &tries[n]) {
 			s.got[step[n]] = &tries[n]
+			onLocked()
 		}
 	})
 	for n, i := range slices.Backward(step) { // so that the first obstacle is the latest
@@ -109,21 +117,32 @@ func (s *several) attempt(step []int) bool {
 	return false
 }
 
-// limitStep returns the context for the requests of step, and its deadline.
-func (s *several) limitStep(step []int) (_ context.Context, end time.Time, stop func()) {
-	ctx, stop := s.ctx, func() {}
-	if timeout := s.caller(step[0]).timeoutOfAttempt(); !endsWithin(ctx, timeout) {
-		limited := lazyctx.WithTimeout(ctx, timeout)
-		ctx, stop = limited, limited.Stop
+// limitStep returns the context for the requests of step. It ends sooner once s has a lock, so that
+// a server that does not answer cannot block the keys of the others. The step must call onLocked
+// when it has got one, and stop at its end.
+func (s *several) limitStep(step []int) (ctx context.Context, onLocked, stop func()) {
+	ctx, cancel := context.WithTimeout(s.ctx, s.caller(step[0]).timeoutOfAttempt())
+	var timer *time.Timer
+	onLocked = sync.OnceFunc(func() {
+		timer = time.AfterFunc(s.budget.ForReplies(time.Now()), cancel)
+	})
+	if slices.ContainsFunc(s.got, isSet) {
+		onLocked()
 	}
-	end, _ = ctx.Deadline()
-	return ctx, end, stop
+	return ctx, onLocked, func() {
+		if timer != nil {
+			timer.Stop()
+		}
+		cancel()
+	}
 }
+
+func isSet(w *waiter) bool { return w != nil }
 
 // waitFor waits in the queue of lock i. It keeps the others for as long as the budget allows.
 func (s *several) waitFor(i int) {
 	limit := s.budget.InOrder
-	if slices.ContainsFunc(s.got[i:], func(w *waiter) bool { return w != nil }) {
+	if slices.ContainsFunc(s.got[i:], isSet) {
 		limit = s.budget.OutOfOrder
 	}
 	if limit(time.Now()) > 0 {
@@ -136,7 +155,7 @@ func (s *several) waitFor(i int) {
 		if kept := stop(); !kept {
 			clear(s.got[:i])
 			clear(s.got[i+1:])
-			s.budget.Restart(time.Now())
+			s.budget.Restart(time.Now(), s.cfg.group.acquireLatency())
 		}
 	}()
 	s.await(i)
@@ -199,15 +218,15 @@ func (s *several) await(i int) {
 	s.locks[i].caller(s.maxWait).emitReturned(w)
 }
 
-// pause waits between two attempts, and holds nothing meanwhile.
-func (s *several) pause() {
+// pause waits for d between two attempts, and holds nothing meanwhile.
+func (s *several) pause(d time.Duration) {
 	s.giveBackAll()
 	l := s.locks[s.obstacle.index]
 	s.emitWaiting(l)
 	if err := s.obstacle.result.err; err != nil {
 		l.reporterFor(s.opts).requestFailed(err)
 	}
-	s.idle = s.cfg.pause(s.ctx, s.idle)
+	s.idle = s.cfg.pause(s.ctx, d, s.idle)
 }
 
 // drop marks lock i to be given back, if s has it.

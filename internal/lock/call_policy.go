@@ -105,7 +105,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		if w.result.err != nil {
 			c.reporter().requestFailed(w.result.err)
 		}
-		done = c.cfg.pause(w.ctx, done)
+		done = c.cfg.pause(w.ctx, c.cfg.RetryInterval, done)
 		if w.ctx.Err() != nil {
 			return nil, c.callError(w)
 		}
@@ -114,10 +114,10 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	}
 }
 
-// pause waits for RetryInterval, or until ctx is done. The caller's work, which done ends, holds a
-// fake clock back. pause ends it once the timer is set, and begins it again afterwards.
-func (c *config) pause(ctx context.Context, done func()) (doneAgain func()) {
-	timer := c.clock.NewTimer(c.RetryInterval)
+// pause waits for d, or until ctx is done. The caller's work, which done ends, holds a fake clock
+// back. pause ends it once the timer is set, and begins it again afterwards.
+func (c *config) pause(ctx context.Context, d time.Duration, done func()) (doneAgain func()) {
+	timer := c.clock.NewTimer(d)
 	defer timer.Stop()
 	done()
 	select {
@@ -194,7 +194,7 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 		return false
 	}
 	ctx := w.ctx
-	if !endsWithin(ctx, timeout) {
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > timeout {
 		limited := lazyctx.WithTimeout(ctx, timeout)
 		defer limited.Stop()
 		ctx = limited
@@ -202,11 +202,6 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 	w.try = true
 	w.end, _ = ctx.Deadline()
 	return c.acquireOnce(ctx, w)
-}
-
-func endsWithin(ctx context.Context, d time.Duration) bool {
-	deadline, ok := ctx.Deadline()
-	return ok && time.Until(deadline) <= d
 }
 
 // acquireOnce is acquire for the try w. ctx is w.ctx, limited to the time of the attempt.

@@ -38,7 +38,8 @@ type several struct {
 }
 
 // LockAll write-locks all of locks or none, and returns their holds. There must be at least one.
-// They must come from t, and be sorted by key. ctx must come from LimitWait with maxWait.
+// They must come from t, and be sorted by key. ctx must come from LimitWait with maxWait. If it has
+// already ended, the call always fails.
 func (t *Template) LockAll(
 	ctx context.Context, locks []*Lock, maxWait MaxWait,
 ) (holds []*Hold, err error) {

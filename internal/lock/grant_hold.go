@@ -18,14 +18,15 @@ type Hold struct {
 	exposed      atomic.Bool  // the user may have seen the Hold, so a hand-off needs a new one
 	status       atomic.Int32 // transferable, pinned or handedOff
 	lossReported atomic.Bool  // the Lost event was emitted
-	released     atomic.Bool  // Release was called, or it was lost while it was collected
+	released     atomic.Bool  // Release was called
 
 	values atomic.Pointer[context.Context] // given to Acquire; nil once the holder is done
 
-	// Lock.mu guards the following, which are created on demand.
-	ctx    context.Context
-	cancel context.CancelFunc
-	wanted chan struct{}
+	// Lock.mu guards the following. The last three are created on demand.
+	dropped bool // it was lost while it was collected, which has ended it
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wanted  chan struct{}
 }
 
 // A hold's status changes at most once.

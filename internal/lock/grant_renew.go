@@ -87,7 +87,7 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 	var ended endedHold
 	l.dispatch(func(do []action) []action {
 		if g.isCollected() { // its call takes it again
-			g.hold.released.Store(true)
+			g.hold.dropped = true
 			return l.state.onUnlock(g, true, do)
 		}
 		affectsHolder = g.holders > 0 && !g.user.Load().isNormalExpiry(err)

@@ -181,7 +181,7 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 	switch g := l.state.grant; {
 	case h != nil && h.isCurrentLocked():
 		return h.grant
-	case h != nil && h.released.Load(), g.isCollected() && mode == Write:
+	case h != nil && h.dropped, g.isCollected() && mode == Write:
 		return nil
 	case h != nil && mode == Write && g != nil && g.scope == scoped:
 		return nil // another call has the lock, so h's holder has not locked again

@@ -1,6 +1,7 @@
 package contract_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,6 +97,72 @@ func TestPromiseLockAllKeepsIDsForAShareOfItsWait(t *testing.T) {
 			t.Errorf("the call has not kept %q", lease)
 		}
 	})
+}
+
+// Calls for the same IDs take turns, instead of passing the IDs back and forth.
+func TestPromiseCallsForTheSameIDsTakeTurns(t *testing.T) {
+	const trip, work, calls = 10 * time.Millisecond, 10 * time.Millisecond, 10
+	for _, callers := range []time.Duration{2, 4} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(trip / 2)
+			began := time.Now()
+			var workers sync.WaitGroup
+			for range callers {
+				k := locktest.NewKeyed(s, locktest.LongTTL)
+				workers.Go(func() {
+					for range calls {
+						holdAll(t, k, make([]atomic.Int64, 2), []int{0, 1}, work)
+					}
+				})
+			}
+			workers.Wait()
+			if turn := time.Since(began) / (callers * calls); turn > work+5*trip {
+				t.Errorf("with %d callers, a turn takes %v", callers, turn)
+			}
+		})
+	}
+}
+
+// A master that does not answer blocks the IDs on another for only a second.
+func TestPromiseFrozenMasterDoesNotSpread(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		lower := new(redistest.Link)
+		k := warlock.NewKeyed(splitClient(t, s, lower), locktest.Prefix, locktest.LongTTL)
+		ids := numberedIDs(10)
+		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil) // connects
+		lower.Freeze()
+		call := locktest.Begin(t, lockAllCall(k, ids...))
+		taken := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+			return s.Get(locktest.Prefix+id) == ""
+		})
+		if len(taken) == 0 || len(taken) == len(ids) {
+			t.Fatalf("the call has %q, want only some IDs", taken)
+		}
+		time.Sleep(time.Second + cleanupTimeout)
+		wantFree(t, s, taken...)
+		lower.Thaw()
+		call.SucceedsAfter(0, maxPoll)
+		wantHeld(t, s, k, ids...)
+	})
+}
+
+// Slow replies do not starve a call, and delay it further only if some come much later than others.
+func TestLockAllOnSlowServers(t *testing.T) {
+	const trip = 2 * time.Second
+	for name, limit := range map[string]time.Duration{"all": 2 * trip, "one": 8 * trip} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			slow := s.Link
+			client := redis.UniversalClient(s.Client())
+			if name == "one" {
+				slow = new(redistest.Link)
+				client = splitClient(t, s, slow)
+			}
+			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, silently)
+			mustMatch(t, k.DoAll(t.Context(), numberedIDs(10), noWork), nil) // connects
+			slow.SetDelay(trip / 2)
+			locktest.Begin(t, lockAllCall(k, numberedIDs(10)...)).SucceedsAfter(trip, limit)
+		})
+	}
 }
 
 // A lease that is not renewed is kept for at most a third of its TTL.
@@ -279,6 +346,35 @@ func TestPromiseMinHoldStartsWithAllIDs(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A call that cannot extend its keys to the minimum hold backs off, and keeps no ID meanwhile.
+func TestLockAllRetriesItsMinHold(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var failures atomic.Int64
+		began, client := time.Now(), s.Client(failFast)
+		fail := func(cmds ...redis.Cmder) (err error) {
+			for _, cmd := range cmds {
+				if redistest.IsRenewal(cmd) && time.Since(began) < time.Second && failures.Add(1) < 1000 {
+					err = errors.New("the hook is over its quota")
+					cmd.SetErr(err)
+				}
+			}
+			return err
+		}
+		client.AddHook(redistest.Hook{
+			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+				return cmp.Or(next(ctx, cmds), fail(cmds...))
+			},
+		})
+		k := warlock.NewKeyed(client, locktest.Prefix, minHold/3, warlock.WithMinHold(minHold), silently)
+		call := locktest.Begin(t, lockAllCall(k, "a", "b"))
+		wantFree(t, s, "a", "b")
+		call.SucceedsAfter(time.Second, time.Second+maxPoll)
+		if n := failures.Load(); n > 200 || s.TTL("invoice:a") != minHold {
+			t.Errorf("after %d failures, the key stays locked for %v", n, s.TTL("invoice:a"))
+		}
+	})
 }
 
 // A single call that inherits the request of a call for several still gets its minimum hold.
