@@ -74,6 +74,16 @@ func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	})
 }
 
+// warmUp uses ids until k has its connections and scripts, so that a later delay adds no dials.
+func warmUp(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids []string) {
+	t.Helper()
+	for range 3 {
+		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
+		s.WaitIdle()
+		time.Sleep(time.Millisecond) // for new fencing tokens
+	}
+}
+
 // wantHeld checks that k holds all ids, both locally and on the server.
 func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) {
 	t.Helper()
@@ -208,7 +218,7 @@ func TestOneOfTwoTriesOfSeveralWins(t *testing.T) {
 		var tries []contextCall
 		for _, lower := range []*redistest.Link{slow, new(redistest.Link)} {
 			k := warlock.NewKeyed(splitClient(t, s, lower), locktest.Prefix, locktest.LongTTL)
-			mustMatch(t, k.DoAll(t.Context(), numberedIDs(10), noWork), nil) // connects
+			warmUp(t, s, k, numberedIDs(10))
 			tries = append(tries, lockAllCall(k.WithMaxWait(0), numberedIDs(10)...))
 		}
 		slow.SetDelay(farTrip / 2)

@@ -129,7 +129,7 @@ func TestPromiseFrozenMasterDoesNotSpread(t *testing.T) {
 		lower := new(redistest.Link)
 		k := warlock.NewKeyed(splitClient(t, s, lower), locktest.Prefix, locktest.LongTTL)
 		ids := numberedIDs(10)
-		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil) // connects
+		warmUp(t, s, k, ids)
 		lower.Freeze()
 		call := locktest.Begin(t, lockAllCall(k, ids...))
 		taken := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
@@ -158,7 +158,7 @@ func TestLockAllOnSlowServers(t *testing.T) {
 				client = splitClient(t, s, slow)
 			}
 			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, silently)
-			mustMatch(t, k.DoAll(t.Context(), numberedIDs(10), noWork), nil) // connects
+			warmUp(t, s, k, numberedIDs(10))
 			slow.SetDelay(trip / 2)
 			locktest.Begin(t, lockAllCall(k, numberedIDs(10)...)).SucceedsAfter(trip, limit)
 		})
@@ -381,7 +381,7 @@ func TestLockAllRetriesItsMinHold(t *testing.T) {
 func TestMinHoldOfACallBehindLockAll(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := locktest.NewKeyed(s, minHold/3, warlock.WithMinHold(minHold))
-		mustMatch(t, k.DoAll(t.Context(), []string{"1", "2"}, noWork), nil) // connects
+		warmUp(t, s, k, []string{"1", "2"})
 		s.Link.SetDelay(farTrip / 2)
 		all := locktest.Begin(t, lockAllCall(k, "a", "b"))
 		single := locktest.Begin(t, func(ctx context.Context) error { return k.LockContext(ctx, "a") })
@@ -398,7 +398,7 @@ func TestPromiseLockAllExplainsItsDeadline(t *testing.T) {
 	for deadline := farTrip + farTrip/2; deadline < 10*farTrip; deadline += farTrip {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			k := locktest.NewKeyed(s, locktest.LongTTL)
-			mustMatch(t, k.DoAll(t.Context(), []string{"1"}, noWork), nil) // connects
+			warmUp(t, s, k, []string{"1"})
 			s.Do("SET", locktest.Key, foreignID, "PX", (5 * farTrip).Milliseconds())
 			s.Do("SET", "invoice:z", foreignID, "PX", locktest.LongTTL.Milliseconds())
 			s.Link.SetDelay(farTrip / 2)
