@@ -12,9 +12,10 @@
 //	A call keeps its IDs for a small share of the time that it had waited for them. Then it
 //	gives them back, but keeps its place in the queue. Each time, that share doubles.
 //
-// So its first wait holds nothing, and a call that keeps losing holds on for longer. Later waits
-// start with a few round trips at least. Out of order, the call also gives its IDs back if one wait
-// takes a quarter of its time, or a twelfth of the TTL.
+// So its first wait holds nothing, and a call that keeps losing holds on for longer. Of two calls
+// that wait for each other, the one that is out of order must give way first, or they would swap
+// their IDs again and again. So out of order, one wait may take only a quarter of that time, and a
+// twelfth of the TTL. In order, the time starts at a few round trips, which giving way takes.
 //
 // A server that does not answer must not block the IDs of other servers either. So a call that has
 // some IDs waits for the other replies only as long as it has waited so far, or a second if that is
@@ -63,12 +64,12 @@ const (
 	// it for a third of its life, a third is left.
 	lifeDivisor = 3
 
-	// Of two calls that wait for each other, the one that is out of order must give way first.
-	// Otherwise they could swap their IDs again and again.
+	// A call that is out of order gives way well before one of about the same age that is not.
 	outOfOrderDivisor = 4
 
-	// That takes round trips: both calls try, one gives way, and the other is granted its ID. A call
-	// that kept its own for less would always give way too. minTrip is for a virtual network.
+	// Both calls try, one gives way, and the other is granted its ID. One round trip is in reserve.
+	// Without these, calls for the same two IDs get less than half as many turns 10 ms from Redis.
+	// minTrip gives a virtual network something to double.
 	minTrips = 4
 	minTrip  = time.Microsecond
 
@@ -83,7 +84,8 @@ type Budget struct {
 
 	scale float64       // doubles with each collection
 	since time.Time     // when the current one began
-	total time.Duration // for which that may last
+	share time.Duration // for which that may last
+	trips time.Duration // for which it may last in order, if that is longer
 }
 
 // NewBudget returns the Budget of a call that begins now. Its leases have that ttl, and last for
@@ -95,19 +97,24 @@ func NewBudget(now time.Time, ttl, life time.Duration) Budget {
 // Restart records that a wait has ended, after which the call has only the awaited ID. trip is how
 // long a request takes.
 func (b *Budget) Restart(now time.Time, trip time.Duration) {
-	first := max(now.Sub(b.began)/shareDivisor, minTrips*max(trip, minTrip))
-	b.total = time.Duration(min(b.scale*float64(first), float64(b.life/lifeDivisor)))
+	scaled := func(d time.Duration) time.Duration {
+		return time.Duration(min(b.scale*float64(d), float64(b.life/lifeDivisor)))
+	}
 	b.since = now
+	b.share = scaled(now.Sub(b.began) / shareDivisor)
+	b.trips = scaled(minTrips * max(trip, minTrip))
 	b.scale *= 2
 }
 
 // InOrder returns for how long the call may keep its IDs, if it begins a wait in order now. The
 // result may be negative.
-func (b *Budget) InOrder(now time.Time) time.Duration { return b.total - now.Sub(b.since) }
+func (b *Budget) InOrder(now time.Time) time.Duration {
+	return max(b.share, b.trips) - now.Sub(b.since)
+}
 
 // OutOfOrder is InOrder for a wait out of order.
 func (b *Budget) OutOfOrder(now time.Time) time.Duration {
-	return min(b.InOrder(now), min(b.total, b.ttl/lifeDivisor)/outOfOrderDivisor)
+	return min(b.share-now.Sub(b.since), min(b.share, b.ttl/lifeDivisor)/outOfOrderDivisor)
 }
 
 // ForReplies returns for how long the call may keep its IDs from now on, while it waits for Redis
