@@ -15,11 +15,12 @@
 // So its first wait holds nothing, and a call that keeps losing holds on for longer. Of two calls
 // that wait for each other, the one that is out of order must give way first, or they would swap
 // their IDs again and again. So out of order, one wait may take only a quarter of that time, and a
-// twelfth of the TTL. In order, the time starts at a few round trips, which giving way takes.
+// twelfth of the TTL. In order, the time is at least the few round trips that giving way takes.
+// That minimum doubles too.
 //
-// A server that does not answer must not block the IDs of other servers either. So a call that has
-// some IDs waits for the other replies only as long as it has waited so far, or a second if that is
-// longer. Then it treats the first ID without a reply as busy.
+// On a Cluster, a master that does not answer must not block the IDs of the others either. So a
+// call that has some IDs waits for the other replies only as long as it has waited so far, or a
+// second if that is longer. Then it treats the first ID without a reply as busy.
 //
 // # No deadlock
 //
@@ -28,7 +29,8 @@
 //
 // # No livelock, and no starvation
 //
-// Assume that there are finitely many callers, and that each function that runs under a lock ends.
+// Assume that Redis works and loses no lease, that there are finitely many callers, and that each
+// function that runs under a lock ends.
 //
 // Then every wait for an ID has a bound that does not depend on the shares. The queues are fair, so
 // it is enough to bound each hold, from the last ID down. A call that holds an ID and is not yet
@@ -69,11 +71,13 @@ const (
 
 	// Both calls try, one gives way, and the other is granted its ID. One round trip is in reserve.
 	// Without these, calls for the same two IDs get less than half as many turns 10 ms from Redis.
-	// minTrip gives a virtual network something to double.
 	minTrips = 4
-	minTrip  = time.Microsecond
 
-	// minReplyTime is longer than the replies of working servers are apart.
+	// A virtual network needs something to double. A slower reply was probably held up by a stall.
+	minTrip = time.Microsecond
+	maxTrip = 50 * time.Millisecond
+
+	// minReplyTime is a trade: a master that is slower than this delays a call by several replies.
 	minReplyTime = time.Second
 )
 
@@ -102,7 +106,7 @@ func (b *Budget) Restart(now time.Time, trip time.Duration) {
 	}
 	b.since = now
 	b.share = scaled(now.Sub(b.began) / shareDivisor)
-	b.trips = scaled(minTrips * max(trip, minTrip))
+	b.trips = scaled(minTrips * min(max(trip, minTrip), maxTrip))
 	b.scale *= 2
 }
 

@@ -117,11 +117,14 @@ func (s *several) attempt(step []int) bool {
 	return false
 }
 
-// limitStep returns the context for the requests of step. It ends sooner once s has a lock, so that
-// a server that does not answer cannot block the keys of the others. The step must call onLocked
-// when it has got one, and stop at its end.
+// limitStep returns the context for the requests of step. On a Cluster it ends sooner once s has a
+// lock, so that a master that does not answer cannot block the keys of the others. The step must
+// call onLocked when it has got one, and stop at its end.
 func (s *several) limitStep(step []int) (ctx context.Context, onLocked, stop func()) {
 	ctx, cancel := context.WithTimeout(s.ctx, s.caller(step[0]).timeoutOfAttempt())
+	if !s.cfg.mayBeSharded {
+		return ctx, func() {}, cancel
+	}
 	var timer *time.Timer
 	onLocked = sync.OnceFunc(func() {
 		timer = time.AfterFunc(s.budget.ForReplies(time.Now()), cancel)

@@ -10,6 +10,7 @@ import (
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/collect"
+	"github.com/warlock-go/warlock/internal/driver"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/quorum"
@@ -31,6 +32,8 @@ type config struct {
 	// silentServerWait is how long a try may have to wait for replicas, or for a quorum's minority,
 	// before it gets its answer without them.
 	silentServerWait time.Duration
+
+	mayBeSharded bool // different keys may be on different servers
 }
 
 // newConfig returns the config of g's locks with s. ttl is in whole milliseconds. The store must
@@ -125,6 +128,7 @@ func (s *serverStore) configure(c *config, ttl time.Duration) error {
 	wait, err := protocol.NewReplicas(s.sender.Client(), c.Replicas, ttl)
 	c.replicaWait = wait
 	c.silentServerWait = 2 * wait.Timeout() // another try's WAIT, and its own
+	c.mayBeSharded = s.sender.Client().Describe().Kind != driver.Single
 	return err
 }
 

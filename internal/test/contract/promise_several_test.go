@@ -165,6 +165,34 @@ func TestLockAllOnSlowServers(t *testing.T) {
 	}
 }
 
+// One slow reply does not make a call keep its IDs for long.
+func TestLockAllAfterAStall(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k, holder := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
+		lockEach(holder, []string{"a", "b"})
+		call := locktest.Begin(t, lockAllCall(k, "a", "b"))
+		s.Link.SetDelay(time.Second)
+		k.Lock("other")
+		s.Link.SetDelay(0)
+		holder.Unlock("a")
+		wantKept(t, s, "a", 200*time.Millisecond)
+		call.Cancel()
+	})
+}
+
+// On one server, an attempt that has some IDs outlasts a stall.
+func TestAttemptOfLockAllOutlastsAStall(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithRetry(1, time.Second))
+		warmUp(t, s, k, []string{"a", "b"})
+		s.Link.SetDelay(farTrip / 2)
+		call := locktest.Begin(t, lockAllCall(k, "a", "b"))
+		time.Sleep(farTrip - time.Millisecond) // the reply for the first ID is on its way
+		s.Link.SetDelay(time.Second)
+		call.SucceedsAfter(2*time.Second, 2*time.Second+farTrip)
+	})
+}
+
 // A lease that is not renewed is kept for at most a third of its TTL.
 func TestLockAllKeepsLimitedLeasesFresh(t *testing.T) {
 	const ttl = 9 * time.Second
