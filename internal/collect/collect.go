@@ -18,9 +18,9 @@
 // twelfth of the TTL. In order, the time is at least the few round trips that giving way takes.
 // That minimum doubles too.
 //
-// On a Cluster, a master that does not answer must not block the IDs of the others either. So a
-// call that has some IDs waits for the other replies only as long as it has waited so far, or a
-// second if that is longer. Then it treats the first ID without a reply as busy.
+// On a Cluster, a master that does not answer must not block the IDs of the others either. So while
+// replies are missing, a call keeps its IDs only for a second more than it has waited so far. It
+// takes them again once the replies have come.
 //
 // # No deadlock
 //
@@ -77,8 +77,8 @@ const (
 	minTrip = time.Microsecond
 	maxTrip = 50 * time.Millisecond
 
-	// minReplyTime is a trade: a master that is slower than this delays a call by several replies.
-	minReplyTime = time.Second
+	// A master that is slower than replySlack costs more requests on the others.
+	replySlack = time.Second
 )
 
 // A Budget is the time for which one call may keep its IDs. It is not safe for concurrent use.
@@ -124,5 +124,5 @@ func (b *Budget) OutOfOrder(now time.Time) time.Duration {
 // ForReplies returns for how long the call may keep its IDs from now on, while it waits for Redis
 // to answer its tries of the others.
 func (b *Budget) ForReplies(now time.Time) time.Duration {
-	return max(now.Sub(b.began), minReplyTime)
+	return now.Sub(b.began) + replySlack
 }

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -39,8 +40,8 @@ func (s *several) extendToMinHold() bool {
 // extend is extendToMinHold for the locks of step.
 func (s *several) extend(step []int) (ok bool) {
 	began := time.Now()
-	ctx, _, stop := s.limitStep(step)
-	defer stop()
+	ctx, cancel := context.WithTimeout(s.ctx, s.caller(step[0]).timeoutOfAttempt())
+	defer cancel()
 	end, _ := ctx.Deadline()
 	calls, errs := make([]send.Call, len(step)), make([]error, len(step))
 	renew := func(n int) {

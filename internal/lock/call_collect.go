@@ -66,7 +66,8 @@ func (s *several) tryRest() bool {
 }
 
 // nextStep returns the indexes of the locks to try together, beginning at from. They end with one
-// that is known to be busy, because later ones would only be given back.
+// that is known to be busy, because later ones would only be given back. If s has all of those, it
+// starts over, because a slow attempt may have given earlier ones back.
 //
 // A call that does not queue tries its first lock alone. Otherwise two tries of the same free locks
 // could each get some, and both be refused.
@@ -81,63 +82,60 @@ func (s *several) nextStep(from int) (step []int) {
 			break
 		}
 	}
+	if step == nil && from > 0 {
+		return s.nextStep(0)
+	}
 	return step
 }
 
-// attempt makes one attempt on each lock of step, and reports whether it has got all. It drops
-// those that it has got behind the first that it has not.
+// attempt makes one attempt on each lock of step, and reports whether none has failed. It drops
+// those that it has got behind the first that has.
 func (s *several) attempt(step []int) bool {
-	ctx, onLocked, stop := s.limitStep(step)
-	defer stop()
+	tries := s.sendTries(step)
+	first := len(step)
+	for n, i := range slices.Backward(step) { // so that the first obstacle is the latest
+		if w := &tries[n]; w.result.hold == nil {
+			s.miss(i, w.result)
+			first = n
+		} else {
+			s.locks[i].caller(s.maxWait).emitReturned(w)
+		}
+	}
+	for _, i := range step[first:] {
+		s.drop(i)
+	}
+	return first == len(step)
+}
+
+// sendTries tries the locks of step together, and returns their waiters. On a Cluster, s gives its
+// locks back if some replies are late, and goes on waiting for those.
+func (s *several) sendTries(step []int) []waiter {
+	ctx, cancel := context.WithTimeout(s.ctx, s.caller(step[0]).timeoutOfAttempt())
+	defer cancel()
 	end, _ := ctx.Deadline()
+	stop := func() {}
+	defer func() { stop() }()
+	onLocked := sync.OnceFunc(func() {
+		if s.cfg.mayBeSharded {
+			stop = s.giveBackAfter(s.budget.ForReplies(time.Now()))
+		}
+	})
+	if slices.ContainsFunc(s.got, isSet) {
+		onLocked()
+	}
 	tries := make([]waiter, len(step))
 	send.Together(ctx, len(step), func(n int, b *send.Bundle) (blocks bool) {
 		tries[n] = waiter{mode: Write, ctx: s.ctx, opts: s.quiet, scope: collected, try: true, end: end}
 		return s.locks[step[n]].enqueueWith(ctx, &tries[n], b)
 	}, func(n int) {
 		if s.caller(step[n]).acquireOnce(ctx, &tries[n]) {
+			s.mu.Lock()
 			s.got[step[n]] = &tries[n]
+			s.mu.Unlock()
 			onLocked()
 		}
 	})
-	for n, i := range slices.Backward(step) { // so that the first obstacle is the latest
-		if s.got[i] == nil {
-			s.miss(i, tries[n].result)
-		} else {
-			s.locks[i].caller(s.maxWait).emitReturned(&tries[n])
-		}
-	}
-	first := slices.IndexFunc(step, func(i int) bool { return s.got[i] == nil })
-	if first < 0 {
-		return true
-	}
-	for _, i := range step[first:] {
-		s.drop(i)
-	}
-	return false
-}
-
-// limitStep returns the context for the requests of step. On a Cluster it ends sooner once s has a
-// lock, so that a master that does not answer cannot block the keys of the others. The step must
-// call onLocked when it has got one, and stop at its end.
-func (s *several) limitStep(step []int) (ctx context.Context, onLocked, stop func()) {
-	ctx, cancel := context.WithTimeout(s.ctx, s.caller(step[0]).timeoutOfAttempt())
-	if !s.cfg.mayBeSharded {
-		return ctx, func() {}, cancel
-	}
-	var timer *time.Timer
-	onLocked = sync.OnceFunc(func() {
-		timer = time.AfterFunc(s.budget.ForReplies(time.Now()), cancel)
-	})
-	if slices.ContainsFunc(s.got, isSet) {
-		onLocked()
-	}
-	return ctx, onLocked, func() {
-		if timer != nil {
-			timer.Stop()
-		}
-		cancel()
-	}
+	return tries
 }
 
 func isSet(w *waiter) bool { return w != nil }
@@ -153,43 +151,23 @@ func (s *several) waitFor(i int) {
 	} else {
 		s.giveBackAll()
 	}
-	stop := s.giveBackAfter(limit(time.Now()))
-	defer func() {
-		if kept := stop(); !kept {
-			clear(s.got[:i])
-			clear(s.got[i+1:])
-			s.budget.Restart(time.Now(), s.cfg.group.acquireLatency())
-		}
-	}()
-	s.await(i)
+	w := s.await(i, limit(time.Now()))
+	if w.result.hold == nil {
+		s.miss(i, w.result)
+		return
+	}
+	if !slices.ContainsFunc(s.got, isSet) {
+		s.budget.Restart(time.Now(), s.cfg.group.acquireLatency())
+	}
+	if w.result.waited && s.obstacle.result.err != nil { // Redis has recovered since
+		s.obstacle.result = result{waited: true}
+	}
+	s.got[i] = w
+	s.locks[i].caller(s.maxWait).emitReturned(w)
 }
 
-// giveBackAfter gives back the holds that s has now after d, unless stop is called first. That
-// reports whether there were any, and they were kept.
-//
-// The timer uses real time, because a fake clock may never advance.
-func (s *several) giveBackAfter(d time.Duration) (stop func() (kept bool)) {
-	holds := s.holds()
-	if len(holds) == 0 {
-		return func() bool { return false }
-	}
-	done := make(chan struct{})
-	timer := time.AfterFunc(lease.TimerDelay(RealClock, d), func() {
-		defer close(done)
-		defer s.cfg.group.track()()
-		giveBack(s.ctx, holds)
-	})
-	return func() bool {
-		kept := timer.Stop()
-		if !kept {
-			<-done
-		}
-		return kept
-	}
-}
-
-// await gets lock i as a call for it alone would, or records why it has not.
-func (s *several) await(i int) {
+// await waits for lock i as a call for it alone would. It gives the others back after keep.
+func (s *several) await(i int, keep time.Duration) *waiter {
 	c := s.caller(i)
 	if s.opts.observed() {
 		c.opts = s.opts.withObservers([]Observer{func(_ context.Context, e Event) {
@@ -200,6 +178,9 @@ func (s *several) await(i int) {
 	}
 	w := &waiter{mode: Write, ctx: s.ctx, opts: c.opts, scope: collected}
 	w.observed.start = &s.start
+	if slices.ContainsFunc(s.got, isSet) {
+		defer s.giveBackAfter(keep)()
+	}
 	returned := false
 	s.idle()
 	defer func() {
@@ -208,17 +189,29 @@ func (s *several) await(i int) {
 			c.giveUp(w, unneeded)
 		}
 	}()
-	locked := c.wait(w)
+	c.wait(w)
 	returned = true
-	if !locked {
-		s.miss(i, w.result)
-		return
+	return w
+}
+
+// giveBackAfter gives back all that s has after d, unless stop is called first. Until then, mu
+// guards s.got. The timer uses real time, because a fake clock may never advance.
+func (s *several) giveBackAfter(d time.Duration) (stop func()) {
+	done := make(chan struct{})
+	timer := time.AfterFunc(lease.TimerDelay(RealClock, d), func() {
+		defer close(done)
+		defer s.cfg.group.track()()
+		s.mu.Lock()
+		holds := s.holds()
+		clear(s.got)
+		s.mu.Unlock()
+		giveBack(s.ctx, holds)
+	})
+	return func() {
+		if !timer.Stop() {
+			<-done
+		}
 	}
-	if w.result.waited && s.obstacle.result.err != nil { // Redis has recovered since
-		s.obstacle.result = result{waited: true}
-	}
-	s.got[i] = w
-	s.locks[i].caller(s.maxWait).emitReturned(w)
 }
 
 // pause waits for d between two attempts, and holds nothing meanwhile.

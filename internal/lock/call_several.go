@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/claim"
@@ -25,8 +26,10 @@ type several struct {
 	maxWait MaxWait
 	locks   []*Lock // sorted by key
 
-	got      []*waiter // for each lock, the waiter that has got it, or nil
-	dropped  []*Hold   // are to be given back
+	mu  sync.Mutex // see giveBackAfter
+	got []*waiter  // for each lock, the waiter that has got it, or nil
+
+	dropped  []*Hold // are to be given back
 	budget   collect.Budget
 	obstacle obstacle
 	idle     func() // ends the work that holds a fake clock back

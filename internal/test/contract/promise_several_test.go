@@ -138,7 +138,7 @@ func TestPromiseFrozenMasterDoesNotSpread(t *testing.T) {
 		if len(taken) == 0 || len(taken) == len(ids) {
 			t.Fatalf("the call has %q, want only some IDs", taken)
 		}
-		time.Sleep(time.Second + cleanupTimeout)
+		time.Sleep(time.Second)
 		wantFree(t, s, taken...)
 		lower.Thaw()
 		call.SucceedsAfter(0, maxPoll)
@@ -146,21 +146,18 @@ func TestPromiseFrozenMasterDoesNotSpread(t *testing.T) {
 	})
 }
 
-// Slow replies do not starve a call, and delay it further only if some come much later than others.
-func TestLockAllOnSlowServers(t *testing.T) {
+// A slow master delays a call only by its own reply, although the call gives the other IDs back.
+func TestLockAllWithASlowMaster(t *testing.T) {
 	const trip = 2 * time.Second
-	for name, limit := range map[string]time.Duration{"all": 2 * trip, "one": 8 * trip} {
+	for _, retry := range [][]warlock.Option{nil, {warlock.WithRetry(1, time.Second)}} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			slow := s.Link
-			client := redis.UniversalClient(s.Client())
-			if name == "one" {
-				slow = new(redistest.Link)
-				client = splitClient(t, s, slow)
-			}
-			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, silently)
-			warmUp(t, s, k, numberedIDs(10))
+			slow, ids := new(redistest.Link), numberedIDs(10)
+			k := warlock.NewKeyed(splitClient(t, s, slow), locktest.Prefix, locktest.LongTTL, retry...)
+			warmUp(t, s, k, ids)
 			slow.SetDelay(trip / 2)
-			locktest.Begin(t, lockAllCall(k, numberedIDs(10)...)).SucceedsAfter(trip, limit)
+			steps := time.Duration(1 + len(retry)) // a try takes its first ID alone
+			locktest.Begin(t, lockAllCall(k, ids...)).SucceedsAfter(trip, steps*trip)
+			wantHeld(t, s, k, ids...)
 		})
 	}
 }
@@ -399,7 +396,7 @@ func TestLockAllRetriesItsMinHold(t *testing.T) {
 		call := locktest.Begin(t, lockAllCall(k, "a", "b"))
 		wantFree(t, s, "a", "b")
 		call.SucceedsAfter(time.Second, time.Second+maxPoll)
-		if n := failures.Load(); n > 200 || s.TTL("invoice:a") != minHold {
+		if n := failures.Load(); n > 100 || s.TTL("invoice:a") != minHold {
 			t.Errorf("after %d failures, the key stays locked for %v", n, s.TTL("invoice:a"))
 		}
 	})
