@@ -61,6 +61,7 @@ func TestOnACluster(t *testing.T) {
 	}
 	run("moving slot without ASKING", d.renewWithoutASKING)
 	run("new client in a moving slot", d.extendInMovingSlot)
+	run("waiters of a slot that has moved", d.serveAfterSlotMove)
 }
 
 // resubscribeOnEachMaster checks that a client stays subscribed on each master on which it waits.

@@ -29,19 +29,21 @@ end
 local MAX_RETRY_DELAY = 4000
 
 -- Looks at up to count live waiters among the first depth in the queue, and
--- wakes those whose next retry could come after the lock expires.
+-- wakes those whose next retry could come after the lock expires. It also wakes the
+-- dead ones in front of them, which may be alive: see queue.lua.
 local function wake_early(now, depth, count)
   local left = redis.call('PTTL', LOCK)
   if left < 0 or left >= MAX_RETRY_DELAY then
     return
   end
   for _, id in ipairs(call_or_nil('ZRANGE', QUEUE, 0, depth - 1) or {}) do
-    local waiter = count > 0 and live_waiter(id, now)
-    if waiter then
-      count = count - 1
-      if left < waiter.ttl / 3 then
-        wake(id)
-      end
+    local waiter = live_waiter(id, now)
+    if not waiter or left < waiter.ttl / 3 then
+      wake(id)
+    end
+    count = count - (waiter and 1 or 0)
+    if count == 0 then
+      return
     end
   end
 end

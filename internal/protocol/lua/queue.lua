@@ -11,21 +11,23 @@
 --     and is woken, so that it retries and proposes a token itself.
 --  5. A waiter that is leaving when its turn comes (see waiters.lua) moves to the
 --     end of the queue, unless even the waiter with the latest deadline is leaving.
+--  6. A waiter that is dropped is woken, because it may be alive: the clock may have
+--     jumped, or the lock may have moved to a master on which it is not subscribed.
 --
 -- Uses: DEADLINES FENCE_LIFETIME ID LOCK MAX_DROPPED MAX_EXACT MAX_GRANTED
 -- Uses: PERMIT_MARKER QUEUE READERS READ_MARKER SMALL_BATCH WAITERS add_share
 -- Uses: call_or_nil drop_dead hand_off_time has_token int live_waiter next_token notify
 -- Uses: remove revoke wake
--- Defines: BATCH_COST budget can_join grant hand_off last_dropped marker_for
+-- Defines: BATCH_COST budget can_join drop grant hand_off has_dropped marker_for
 -- Defines: next_waiter pass_over tokenless wake_one
 
 -- Dropping a batch of dead waiters is about as much work as dropping this many singly.
 local BATCH_COST = 16
 
--- State of this script call: the work it may still do, the last dead waiter it
--- dropped, and the waiters at the head for which it had no token.
+-- State of this script call: the work it may still do, whether it has dropped a
+-- waiter, and the waiters at the head for which it had no token.
 local budget = MAX_DROPPED
-local last_dropped
+local has_dropped = false
 local tokenless = {}
 
 -- Wakes one live waiter from among those with the latest deadlines.
@@ -76,6 +78,21 @@ local function pass_over()
   return type(moved) ~= 'table'
 end
 
+-- Drops the dead waiter id. The first time, it also drops a batch of those that have
+-- timed out.
+local function drop(id)
+  remove(id)
+  wake(id)
+  local batch = has_dropped and {} or drop_dead(MAX_DROPPED)
+  for _, other in ipairs(batch) do
+    wake(other)
+  end
+  if #batch > 0 then
+    budget = budget - BATCH_COST
+  end
+  has_dropped = true
+end
+
 -- Returns the first live waiter after the tokenless ones, and drops dead waiters
 -- on the way while the budget lasts. If shared is a marker, it returns nil at a
 -- waiter that cannot join the holders.
@@ -92,12 +109,7 @@ local function next_waiter(now, shared)
       return nil
     end
     if not waiter then
-      remove(id)
-      local last_of_batch = not last_dropped and drop_dead(MAX_DROPPED)
-      if last_of_batch then
-        budget = budget - BATCH_COST
-      end
-      last_dropped = last_of_batch or id
+      drop(id)
     elseif not waiter.leaving or not pass_over() then
       budget = budget - MAX_DROPPED / MAX_GRANTED
       return waiter
@@ -171,8 +183,6 @@ local function hand_off(opts)
   outcome.more = #tokenless == 0 and budget <= 0 and call_or_nil('ZCARD', QUEUE) ~= 0
   if outcome.more then -- its retry continues the work
     wake_one(now)
-  elseif not outcome.held and last_dropped then -- it may be alive if the clock jumped
-    wake(last_dropped)
   end
   return outcome
 end
