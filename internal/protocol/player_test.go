@@ -3,6 +3,7 @@ package protocol_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,8 +26,17 @@ type player struct {
 	channels *redis.PubSub             // used by the "subscribe" command
 	called   bool                      // a script has run since the messages were read
 	prelude  string                    // Lua code prepended to each script
-	old      bool                      // the scripts run as on Redis 5
+	dialect  dialect
 }
+
+// A dialect is a model of another server, on which the scripts run.
+type dialect int
+
+const (
+	native dialect = iota
+	redis5
+	lua54
+)
 
 func newPlayer(t *testing.T, s *redistest.Server) *player {
 	p := &player{
@@ -110,19 +120,30 @@ func (p *player) subscribe(verb, channel string) {
 	}
 }
 
-// published returns the messages since the last call.
+// published returns the messages since the last call. Of those to one subscriber, it shows only the
+// first few.
 func (p *player) published() (lines string) {
+	const maxShown = 4
 	end := protocol.Channel("end")
 	p.s.Do("PUBLISH", end, "")
+	counts := make(map[string]int)
 	for {
 		m, err := p.all.ReceiveMessage(p.t.Context())
 		p.check(err)
 		if m.Channel == end {
-			return lines
+			break
 		}
 		subscriber := strings.TrimPrefix(m.Channel, protocol.Channel(""))
-		lines += fmt.Sprintf("publish to %s %q\n", subscriber, m.Payload)
+		if counts[subscriber]++; counts[subscriber] <= maxShown {
+			lines += fmt.Sprintf("publish to %s %q\n", subscriber, m.Payload)
+		}
 	}
+	for _, subscriber := range slices.Sorted(maps.Keys(counts)) {
+		if more := counts[subscriber] - maxShown; more > 0 {
+			lines += fmt.Sprintf("publish to %s %d more\n", subscriber, more)
+		}
+	}
+	return lines
 }
 
 // raw sends a Redis command. It only shows nil replies and those of a few reads.

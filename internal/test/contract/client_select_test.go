@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -191,4 +192,29 @@ func TestSelectAfterAFailedInspect(t *testing.T) {
 			t.Error("Inspect finds the lock free")
 		}
 	})
+}
+
+// staysSelected wraps a script. It fails if the script ends in another database than DB, where
+// Kvrocks and Dragonfly 1 would leave the connection.
+const staysSelected = `
+local server, db = redis, 'DB'
+local redis = {call = server.call, error_reply = server.error_reply, pcall = function(name, ...)
+  local reply = server.pcall(name, ...)
+  db = name == 'SELECT' and not reply.err and tostring(...) or db
+  return reply
+end}
+local reply = (function() SCRIPT end)()
+return db == 'DB' and reply or server.error_reply('WRONGTYPE it ends in database ' .. db)`
+
+func TestSelectingScriptsEndInTheClientsDatabase(t *testing.T) {
+	for _, db := range []int{0, 3} {
+		redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client(func(o *redis.Options) { o.DB = db })
+			redistest.ChangeScripts(client, func(source string) string {
+				wrapper := strings.ReplaceAll(staysSelected, "DB", strconv.Itoa(db))
+				return strings.Replace(wrapper, "SCRIPT", source, 1)
+			})
+			locktest.LockOnce(t, mutexOf(client))
+		})
+	}
 }
