@@ -5,6 +5,7 @@ import (
 	_ "embed" // for locate.lua
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -18,8 +19,10 @@ import (
 // anyDatabase makes a script select nothing.
 const anyDatabase = ""
 
+// LocateSource is the script that asks. Any command may return its errors.
+//
 //go:embed locate.lua
-var locateSource string
+var LocateSource string
 
 // learnDatabase returns the database for the scripts of t. It may use a round trip in t's pool.
 func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any, err error) {
@@ -32,10 +35,12 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 	if t.Server == nil || len(s.Keys) == 0 || s.ReadOnly && a.mayNotWrite.Load() {
 		return anyDatabase, nil
 	}
-	db, err = a.findDatabase(ctx, t, s, n)
+	found, err := a.locate(ctx, t, s, n)
 	switch {
 	case err == nil:
-		a.database.CompareAndSwap(nil, db)
+		if a.database.CompareAndSwap(nil, found.db) && found.eviction != "" {
+			a.eviction.Store(&found.eviction)
+		}
 		return a.database.Load(), nil
 	case s.ReadOnly && IsServerError(err):
 		a.mayNotWrite.Store(IsDeniedInScript(err) || ReplyContains(err, "READONLY"))
@@ -44,40 +49,57 @@ func (a *adapter) learnDatabase(ctx context.Context, t *Trip, n naming) (db any,
 	return nil, err
 }
 
-// findDatabase asks a pooled connection, with the keys of s, which saves a dial. Only a new one can
-// confirm an answer that is not the expected one.
-func (a *adapter) findDatabase(
-	ctx context.Context, t *Trip, s *Script, n naming,
-) (db string, err error) {
+// SelectsDatabase reports whether the client has learned its database, and its scripts select it.
+func (a *adapter) SelectsDatabase() bool {
+	db := a.database.Load()
+	return db != nil && db != anyDatabase
+}
+
+// TakeEvictionPolicy returns the server's maxmemory-policy if it is known to evict keys, but only
+// once. Otherwise it returns "".
+func (a *adapter) TakeEvictionPolicy() string {
+	if policy := a.eviction.Load(); policy != nil && a.eviction.CompareAndSwap(policy, nil) {
+		return *policy
+	}
+	return ""
+}
+
+// A location is the reply of locate.lua.
+type location struct{ db, eviction string }
+
+// locate asks a pooled connection, with the keys of s, which saves a dial. Only a new one can
+// confirm a database that is not the expected one.
+func (a *adapter) locate(ctx context.Context, t *Trip, s *Script, n naming) (l location, err error) {
 	locate := Script{
-		Body: locateSource, BySource: true, MayRetry: s.MayRetry,
+		Body: LocateSource, BySource: true, MayRetry: s.MayRetry,
 		Keys: s.Keys[:min(len(s.Keys), 2)],
 	}
 	if t.Pool == MainPool {
-		db, err = parseDatabase(a.process(ctx, s.Key(), locate.build(ctx, n)))
+		l, err = parseLocation(a.process(ctx, s.Key(), locate.build(ctx, n)))
 	} else {
-		db, err = parseDatabase(a.exec(ctx, a.client, n, []Script{locate}, nil)[0])
+		l, err = parseLocation(a.exec(ctx, a.client, n, []Script{locate}, nil)[0])
 	}
 	server := clientOf(t.Server)
 	o := server.Options()
-	if err != nil || db == anyDatabase || db == strconv.Itoa(o.DB) && o.OnConnect == nil {
-		return db, err
+	if err != nil || l.db == anyDatabase || l.db == strconv.Itoa(o.DB) && o.OnConnect == nil {
+		return l, err
 	}
 	if a.cluster != nil { // the node lacks the hook that adds the prefix, which an ACL may require
 		locate.Keys = []any{a.asSent(locate.Keys[len(locate.Keys)-1].(string))}
 	}
 	err = onNewConnection(ctx, server, func(ctx context.Context, conn *redis.Conn) error {
 		cmd := locate.build(ctx, n)
-		db, err = parseDatabase(resultOf(cmd, conn.Process(ctx, cmd)))
+		l, err = parseLocation(resultOf(cmd, conn.Process(ctx, cmd)))
 		return err
 	})
-	return db, err
+	return l, err
 }
 
-func parseDatabase(r Result) (string, error) {
-	db, _ := r.Reply.(string)
-	if _, err := strconv.Atoi(db); err != nil {
-		db = anyDatabase
+func parseLocation(r Result) (l location, err error) {
+	reply, _ := r.Reply.(string)
+	l.db, l.eviction, _ = strings.Cut(reply, " ")
+	if _, err := strconv.Atoi(l.db); err != nil {
+		l.db = anyDatabase
 	}
-	return db, r.Err
+	return l, r.Err
 }

@@ -60,8 +60,10 @@ type Driver interface {
 	RoutingKey(key string) (name string, known bool)
 	FirstRun(hash any) bool
 	ForgetScript(hash any)
+	SelectsDatabase() bool
 
 	// Servers and connections.
+	TakeEvictionPolicy() string
 	ServerOf(key string) Server
 	Masters(ctx context.Context) ([]Driver, error)
 	ReloadSlots()
@@ -89,6 +91,7 @@ type PubSub interface {
 func New(client Redis, naming *Naming) Driver {
 	a := &adapter{
 		client: client.(redis.UniversalClient), naming: &naming.known, database: &naming.database,
+		eviction: &naming.eviction,
 	}
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
@@ -115,6 +118,7 @@ type adapter struct {
 
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
 	database            *atomic.Value           // see learnDatabase; likewise
+	eviction            *atomic.Pointer[string] // see TakeEvictionPolicy
 	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
 }
 

@@ -99,6 +99,7 @@ func (r reporter) unlocked(op string, err error) {
 // afterRequest logs what a claim's request on b has revealed. See [claim.Owner] for retried.
 func (r reporter) afterRequest(b backend, retried error) {
 	r.votingChanges(b)
+	r.evictions()
 	if retried != nil {
 		r.requestFailed(retried)
 	}
@@ -124,5 +125,17 @@ func (r reporter) votingChanges(b backend) {
 		}
 		r.unlimited(slog.LevelWarn, "warlock: quorum server is not voting; the others form a majority",
 			"server", c.Server, "error", c.Err)
+	}
+}
+
+// evictions logs the servers that evict keys, once for each client.
+func (r reporter) evictions() {
+	for _, sender := range r.cfg.group.senders {
+		client := sender.Client()
+		if policy := client.TakeEvictionPolicy(); policy != "" {
+			r.unlimited(slog.LevelWarn,
+				"warlock: Redis may evict held locks when it is full; set maxmemory-policy noeviction",
+				"server", cmp.Or(client.Describe().Addr, "cluster"), "policy", policy)
+		}
 	}
 }

@@ -29,6 +29,7 @@ type group struct {
 	batching batching
 	hooks    Hooks
 	store    store
+	senders  []send.Sender // the store's, one for each client
 	prefix   string        // what the keys of a Keyed start with, and otherwise ""
 	created  *clockReading // nil if clock is RealClock
 
@@ -69,7 +70,8 @@ func newGroup(clock clockwork.Clock, hooks Hooks, b batching) *group {
 // newServerGroup returns a group of locks on the server or cluster of c.
 func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := newGroup(clock, hooks, b)
-	g.store = &serverStore{sender: g.newSender(c.direct), permissions: c.permissions}
+	g.senders = []send.Sender{g.newSender(c.direct)}
+	g.store = &serverStore{sender: g.senders[0], permissions: c.permissions}
 	g.claims.Subscriber = c.subscriber()
 	g.releases = &c.releases
 	g.logLimiter = &c.logLimiter
@@ -81,7 +83,8 @@ func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *
 // newQuorumGroup returns a group of locks on q.
 func newQuorumGroup(q *quorum.Quorum, clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := newGroup(clock, hooks, b)
-	g.store = &quorumStore{quorum: q, senders: q.Senders(g.newSender)}
+	g.senders = q.Senders(g.newSender)
+	g.store = &quorumStore{quorum: q, senders: g.senders}
 	g.claims.Subscriber = q.Subscriber()
 	g.releases = &q.Releases
 	g.logLimiter = &q.Log

@@ -33,6 +33,17 @@ func TestIncludedFilesListTheirNames(t *testing.T) {
 	}
 }
 
+// nameDenial knows only the line of a denied command.
+func TestNoLineHasTwoCommands(t *testing.T) {
+	for _, source := range sources {
+		for line := range strings.Lines(source) {
+			if len(scriptCall.FindAllString(line, -1)) > 1 {
+				t.Errorf("split the line %q", line)
+			}
+		}
+	}
+}
+
 // includedFiles returns the files that some other file includes.
 func includedFiles(t *testing.T) []string {
 	var all strings.Builder

@@ -97,6 +97,7 @@ func useEveryCall(t *testing.T, client, other *redis.Client) {
 		}
 		tries.Wait()
 		key := locktest.Prefix + ids[0]
+		wantListed(t, c[1], len(ids))
 		holder := locktest.Inspect(t, c[1], key).Holders[0].ID
 		mustMatch(t, warlock.Extend(ctx, c[1], key, holder, ttl), nil)
 		mustMatch(t, warlock.Release(ctx, c[1], key, holder), nil)
@@ -106,6 +107,36 @@ func useEveryCall(t *testing.T, client, other *redis.Client) {
 		} {
 			mustMatch(t, warlock.Do(ctx, c[1], key, ttl, noWork, opts...), nil)
 		}
+	}
+}
+
+func wantListed(t *testing.T, client redis.UniversalClient, want int) {
+	t.Helper()
+	got := 0
+	for _, err := range warlock.List(t.Context(), client, locktest.Prefix+"*") {
+		mustMatch(t, err, nil)
+		got++
+	}
+	if got != want {
+		t.Errorf("List finds %d locks, want %d", got, want)
+	}
+}
+
+// List may be a client's first call, and leaves the connections where the program has put them.
+func TestSelectHidesNoLockFromList(t *testing.T) {
+	for name, option := range databaseThree {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				holder, client := mutexOf(s.Client(option)), s.Client(option)
+				holder.Lock()
+				defer holder.Unlock()
+				leaveOnDatabase(t, client, 5)
+				wantListed(t, client, 1)
+				if db := client.ClientInfo(t.Context()).Val().DB; db != 5 {
+					t.Errorf("the program's connection is now on database %d", db)
+				}
+			})
+		})
 	}
 }
 
@@ -173,8 +204,11 @@ func TestSelectMovesNoLockOnACluster(t *testing.T) {
 		node.ServeAllSlots()
 		client := clusterClientOf(t, node)
 		mustMatch(t, client.Do(t.Context(), "SELECT", 5).Err(), nil)
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		m.Lock()
+		defer m.Unlock()
 		wantOnlyDatabase(t, node, "db0")
+		wantListed(t, client, 1)
 	})
 }
 
