@@ -30,12 +30,6 @@
 // another process may get the lock. To reject the late writes of such a holder,
 // have your storage check [Lease.Fence].
 //
-// # Contexts
-//
-// A request to Redis can outlive its call, and the client's hooks may then still
-// read the context's values. So never pass a context that is pooled and reused,
-// such as a *gin.Context; pass c.Request.Context().
-//
 // [guide]: https://github.com/warlock-go/warlock/blob/main/docs/guide.md
 // [guarantees]: https://github.com/warlock-go/warlock/blob/main/docs/guarantees.md
 package warlock

@@ -23,9 +23,9 @@ import (
 // is held or awaited. In Redis, its last fencing token takes about 150 bytes, for
 // the TTL plus two minutes.
 type Keyed struct {
-	_       noCopy
-	table   *keyed.Table
-	maxWait lock.MaxWait
+	_         noCopy
+	table     *keyed.Table
+	waitLimit lock.WaitLimit
 }
 
 // NewKeyed returns a Keyed whose keys begin with prefix. The ttl and the options
@@ -38,7 +38,7 @@ func NewKeyed(
 	client redis.UniversalClient, prefix string, ttl time.Duration, opts ...Option,
 ) *Keyed {
 	o := newOptions(opts)
-	return &Keyed{table: keyed.New(client, prefix, ttl, o), maxWait: o.MaxWait}
+	return &Keyed{table: keyed.New(client, prefix, ttl, o), waitLimit: o.WaitLimit}
 }
 
 // NewQuorumKeyed returns a Keyed whose locks are held on a majority of
@@ -48,13 +48,13 @@ func NewQuorumKeyed(
 	clients []redis.UniversalClient, prefix string, ttl time.Duration, opts ...Option,
 ) *Keyed {
 	o := newOptions(opts)
-	return &Keyed{table: keyed.NewQuorum(servers(clients), prefix, ttl, o), maxWait: o.MaxWait}
+	return &Keyed{table: keyed.NewQuorum(servers(clients), prefix, ttl, o), waitLimit: o.WaitLimit}
 }
 
 // WithMaxWait returns the same locks with another limit on the wait. See
 // [Mutex.WithMaxWait].
 func (k *Keyed) WithMaxWait(d time.Duration) *Keyed {
-	return &Keyed{table: k.table, maxWait: lock.NewMaxWait(d)}
+	return &Keyed{table: k.table, waitLimit: lock.NewWaitLimit(d)}
 }
 
 // Lock locks id. See [Mutex.Lock].
@@ -62,15 +62,15 @@ func (k *Keyed) Lock(id string) { k.table.Lock(id, lock.Write) }
 
 // LockContext locks id, or returns an error. See [Mutex.LockContext].
 func (k *Keyed) LockContext(ctx context.Context, id string) error {
-	return k.table.LockContext(ctx, id, lock.Write, k.maxWait)
+	return k.table.LockContext(ctx, id, lock.Write, k.waitLimit)
 }
 
 // TryLock tries to lock id. See [Mutex.TryLock].
-func (k *Keyed) TryLock(id string) bool { return k.table.TryLock(id, lock.Write, k.maxWait) }
+func (k *Keyed) TryLock(id string) bool { return k.table.TryLock(id, lock.Write, k.waitLimit) }
 
 // TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
 func (k *Keyed) TryLockContext(ctx context.Context, id string) (bool, error) {
-	return k.table.TryLockContext(ctx, id, lock.Write, k.maxWait)
+	return k.table.TryLockContext(ctx, id, lock.Write, k.waitLimit)
 }
 
 // Unlock unlocks id. It panics if id is not locked. See [Mutex.Unlock].
@@ -83,7 +83,7 @@ func (k *Keyed) UnlockContext(ctx context.Context, id string) error {
 
 // Do calls fn with id locked. See [Mutex.Do].
 func (k *Keyed) Do(ctx context.Context, id string, fn func(context.Context) error) error {
-	return k.table.Do(ctx, id, lock.Write, k.maxWait, fn)
+	return k.table.Do(ctx, id, lock.Write, k.waitLimit, fn)
 }
 
 // TryDo is like Do but does not wait for the lock, and reports whether fn ran.
@@ -91,19 +91,19 @@ func (k *Keyed) Do(ctx context.Context, id string, fn func(context.Context) erro
 func (k *Keyed) TryDo(
 	ctx context.Context, id string, fn func(context.Context) error,
 ) (bool, error) {
-	return k.table.TryDo(ctx, id, lock.Write, k.maxWait, fn)
+	return k.table.TryDo(ctx, id, lock.Write, k.waitLimit, fn)
 }
 
 // RDo calls fn with id locked for reading. See [RWMutex.RDo].
 func (k *Keyed) RDo(ctx context.Context, id string, fn func(context.Context) error) error {
-	return k.table.Do(ctx, id, lock.Read, k.maxWait, fn)
+	return k.table.Do(ctx, id, lock.Read, k.waitLimit, fn)
 }
 
 // DoAll locks ids as [Keyed.LockAll] does, calls fn, and unlocks them. It behaves
 // like [Mutex.Do], and cancels fn's context if any of the leases is lost. fn gets
 // each ID's lease from [Keyed.Lease], and must hold all of ids when it returns.
 func (k *Keyed) DoAll(ctx context.Context, ids []string, fn func(context.Context) error) error {
-	return k.table.DoAll(ctx, ids, k.maxWait, fn)
+	return k.table.DoAll(ctx, ids, k.waitLimit, fn)
 }
 
 // Lease returns the lease on id, or nil if id is not locked. See [Mutex.Lease].
@@ -120,16 +120,16 @@ func (k *Keyed) RLock(id string) { k.table.Lock(id, lock.Read) }
 // RLockContext locks id for reading, or returns an error. See
 // [RWMutex.RLockContext].
 func (k *Keyed) RLockContext(ctx context.Context, id string) error {
-	return k.table.LockContext(ctx, id, lock.Read, k.maxWait)
+	return k.table.LockContext(ctx, id, lock.Read, k.waitLimit)
 }
 
 // TryRLock tries to lock id for reading. See [RWMutex.TryRLock].
-func (k *Keyed) TryRLock(id string) bool { return k.table.TryLock(id, lock.Read, k.maxWait) }
+func (k *Keyed) TryRLock(id string) bool { return k.table.TryLock(id, lock.Read, k.waitLimit) }
 
 // TryRLockContext is like TryRLock but returns errors. See
 // [Mutex.TryLockContext].
 func (k *Keyed) TryRLockContext(ctx context.Context, id string) (bool, error) {
-	return k.table.TryLockContext(ctx, id, lock.Read, k.maxWait)
+	return k.table.TryLockContext(ctx, id, lock.Read, k.waitLimit)
 }
 
 // RUnlock undoes a single RLock of id. It panics if id is not locked for

@@ -12,5 +12,5 @@ import "context"
 // that it has had to give them back. A limit on the wait covers the whole call. If
 // all are free, up to 1024 take one or two round trips for each server.
 func (k *Keyed) LockAll(ctx context.Context, ids ...string) (unlock func(), err error) {
-	return k.table.LockAll(ctx, ids, k.maxWait)
+	return k.table.LockAll(ctx, ids, k.waitLimit)
 }

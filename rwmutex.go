@@ -25,9 +25,9 @@ import (
 // The readers of one RWMutex share one lease. Further readers usually join it
 // without a round trip.
 type RWMutex struct {
-	_       noCopy
-	lock    *lock.Lock
-	maxWait lock.MaxWait
+	_         noCopy
+	lock      *lock.Lock
+	waitLimit lock.WaitLimit
 }
 
 // NewRWMutex returns an unlocked RWMutex. It takes the same arguments and panics
@@ -36,13 +36,13 @@ func NewRWMutex(
 	client redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
 ) *RWMutex {
 	o := newOptions(opts)
-	return &RWMutex{lock: lock.New(client, key, ttl, o), maxWait: o.MaxWait}
+	return &RWMutex{lock: lock.New(client, key, ttl, o), waitLimit: o.WaitLimit}
 }
 
 // WithMaxWait returns the same lock with another limit on the wait. See
 // [Mutex.WithMaxWait].
 func (rw *RWMutex) WithMaxWait(d time.Duration) *RWMutex {
-	return &RWMutex{lock: rw.lock, maxWait: lock.NewMaxWait(d)}
+	return &RWMutex{lock: rw.lock, waitLimit: lock.NewWaitLimit(d)}
 }
 
 // Lock locks rw for writing. See [Mutex.Lock].
@@ -50,15 +50,15 @@ func (rw *RWMutex) Lock() { rw.lock.Lock(lock.Write) }
 
 // LockContext locks rw for writing, or returns an error. See [Mutex.LockContext].
 func (rw *RWMutex) LockContext(ctx context.Context) error {
-	return rw.lock.LockContext(ctx, lock.Write, rw.maxWait)
+	return rw.lock.LockContext(ctx, lock.Write, rw.waitLimit)
 }
 
 // TryLock tries to lock rw for writing. See [Mutex.TryLock].
-func (rw *RWMutex) TryLock() bool { return rw.lock.TryLock(lock.Write, rw.maxWait) }
+func (rw *RWMutex) TryLock() bool { return rw.lock.TryLock(lock.Write, rw.waitLimit) }
 
 // TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
 func (rw *RWMutex) TryLockContext(ctx context.Context) (bool, error) {
-	return rw.lock.TryLockContext(ctx, lock.Write, rw.maxWait)
+	return rw.lock.TryLockContext(ctx, lock.Write, rw.waitLimit)
 }
 
 // Unlock unlocks rw for writing. It panics if rw is not locked for writing. See
@@ -72,18 +72,18 @@ func (rw *RWMutex) UnlockContext(ctx context.Context) error {
 
 // Do calls fn with rw locked for writing. See [Mutex.Do].
 func (rw *RWMutex) Do(ctx context.Context, fn func(context.Context) error) error {
-	return rw.lock.Do(ctx, lock.Write, rw.maxWait, fn)
+	return rw.lock.Do(ctx, lock.Write, rw.waitLimit, fn)
 }
 
 // TryDo is like Do but does not wait for the lock, and reports whether fn ran.
 // See [Mutex.TryDo].
 func (rw *RWMutex) TryDo(ctx context.Context, fn func(context.Context) error) (bool, error) {
-	return rw.lock.TryDo(ctx, lock.Write, rw.maxWait, fn)
+	return rw.lock.TryDo(ctx, lock.Write, rw.waitLimit, fn)
 }
 
 // RDo calls fn with rw locked for reading. See [Mutex.Do].
 func (rw *RWMutex) RDo(ctx context.Context, fn func(context.Context) error) error {
-	return rw.lock.Do(ctx, lock.Read, rw.maxWait, fn)
+	return rw.lock.Do(ctx, lock.Read, rw.waitLimit, fn)
 }
 
 // Yield releases the lock if it is unlocked but retained. See [Mutex.Yield].
@@ -98,17 +98,17 @@ func (rw *RWMutex) RLock() { rw.lock.Lock(lock.Read) }
 
 // RLockContext locks rw for reading, or returns an error. See [Mutex.LockContext].
 func (rw *RWMutex) RLockContext(ctx context.Context) error {
-	return rw.lock.LockContext(ctx, lock.Read, rw.maxWait)
+	return rw.lock.LockContext(ctx, lock.Read, rw.waitLimit)
 }
 
 // TryRLock tries to lock rw for reading. It fails if a writer holds or awaits the
 // lock. See [Mutex.TryLock].
-func (rw *RWMutex) TryRLock() bool { return rw.lock.TryLock(lock.Read, rw.maxWait) }
+func (rw *RWMutex) TryRLock() bool { return rw.lock.TryLock(lock.Read, rw.waitLimit) }
 
 // TryRLockContext is like TryRLock but returns errors. See
 // [Mutex.TryLockContext].
 func (rw *RWMutex) TryRLockContext(ctx context.Context) (bool, error) {
-	return rw.lock.TryLockContext(ctx, lock.Read, rw.maxWait)
+	return rw.lock.TryLockContext(ctx, lock.Read, rw.waitLimit)
 }
 
 // RUnlock undoes a single RLock call. It panics if rw is not locked for reading.

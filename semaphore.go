@@ -42,7 +42,7 @@ func NewSemaphore(
 // WithMaxWait returns the same semaphore with another limit on the wait. See
 // [Mutex.WithMaxWait].
 func (s *Semaphore) WithMaxWait(d time.Duration) *Semaphore {
-	return &Semaphore{semaphore: s.semaphore.WithMaxWait(lock.NewMaxWait(d))}
+	return &Semaphore{semaphore: s.semaphore.WithMaxWait(lock.NewWaitLimit(d))}
 }
 
 // Acquire takes a permit, or returns an error, after which the caller must not call

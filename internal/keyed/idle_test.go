@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -16,7 +17,7 @@ func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 		// One ID at a time, because concurrent evictions are not exact.
 		for i := range maxIdle + 100 {
 			for range 2 { // the second use is retained, once the subscriber is active
-				unlock, err := table.LockAll(t.Context(), []string{fmt.Sprint(i)}, 0)
+				unlock, err := table.LockAll(t.Context(), []string{fmt.Sprint(i)}, lock.WaitLimit{})
 				if err != nil {
 					t.Fatal(err)
 				}

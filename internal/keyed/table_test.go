@@ -91,8 +91,8 @@ func TestMemoryAfterWaits(t *testing.T) {
 				table.Lock(id, lock.Write)
 				ctx, giveUp := context.WithCancel(t.Context())
 				served, givenUp := make(chan error, 1), make(chan error, 1)
-				go func() { served <- table.LockContext(t.Context(), id, lock.Write, 0) }()
-				go func() { givenUp <- table.LockContext(ctx, id, lock.Write, 0) }()
+				go func() { served <- table.LockContext(t.Context(), id, lock.Write, lock.WaitLimit{}) }()
+				go func() { givenUp <- table.LockContext(ctx, id, lock.Write, lock.WaitLimit{}) }()
 				s.WaitIdle()
 				giveUp()
 				if err := <-givenUp; !errors.Is(err, context.Canceled) {

@@ -1,4 +1,5 @@
-// Package lazyctx has contexts whose timers start only when they are needed.
+// Package lazyctx has the contexts of requests: timeouts whose timers start only when they are
+// needed, and a [Loan] of the caller's context.
 package lazyctx
 
 import (

@@ -3,9 +3,11 @@ package lazyctx_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/warlock-go/warlock/internal/lazyctx"
 )
@@ -63,5 +65,31 @@ func TestTimeoutEnds(t *testing.T) {
 				check(c.err, c.cause)
 			})
 		})
+	}
+}
+
+// A child that ends after Return is not kept by the caller's context.
+func TestLoanLetsGoOfItsChildren(t *testing.T) {
+	ctx, loan := lazyctx.Borrow(t.Context())
+	data := new([1 << 10]byte)
+	alive := weak.Make(data)
+	stop := context.AfterFunc(ctx, func() { clear(data[:]) })
+	loan.Return()
+	stop()
+	runtime.GC()
+	if alive.Value() != nil {
+		t.Error("the function is still registered")
+	}
+}
+
+func TestReturnedLoanEndsWithItsLender(t *testing.T) {
+	lender, cancel := context.WithCancel(t.Context())
+	ctx, loan := lazyctx.Borrow(lender)
+	loan.Return()
+	before := ctx.Err()
+	cancel()
+	<-ctx.Done()
+	if before != nil || ctx.Err() == nil {
+		t.Errorf("Err is %v before the end, and %v after it", before, ctx.Err())
 	}
 }

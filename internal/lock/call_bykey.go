@@ -40,7 +40,7 @@ func TryAcquire(
 	ctx context.Context, r driver.Redis, key string, ttl time.Duration, o *Options,
 ) (*Hold, error) {
 	o.Call.mayExpire = o.Settings.NoRenewal
-	o.Call.Attempts = 1
+	o.WaitLimit.Attempts = 1
 	return byKey(ctx, r, key, ttl, o, caller.tryOrExplain)
 }
 
@@ -67,7 +67,7 @@ func TryDo(
 	if fn == nil {
 		return false, errNilFunc
 	}
-	o.Call.Attempts = 1
+	o.WaitLimit.Attempts = 1
 	h, err := byKey(ctx, r, key, ttl, o, caller.tryLock)
 	if h == nil {
 		return false, err
@@ -97,7 +97,7 @@ func byKey(
 		defer e.Unref()
 	}
 	c.opts = &o.Call // the queue's caller has none
-	c.maxWait = o.MaxWait
+	c.waitLimit = o.WaitLimit
 	h, err := lock(c, ctx, k.mode)
 	if h != nil {
 		h.exposed.Store(true)
@@ -156,7 +156,7 @@ func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *group {
 // the caller must Unref.
 func (g *group) queueFor(k queueKey, o *Options) (caller, *byKeyEntry, error) {
 	call := &o.Call
-	if o.MaxWait.attempts(call) > 0 {
+	if o.WaitLimit.attempts() > 0 {
 		c, err := g.newQueue(k, call, noParent{})
 		return c, nil, err
 	}

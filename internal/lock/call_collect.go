@@ -18,7 +18,7 @@ import (
 
 // collect gets all the locks for the user, or returns the call's error.
 func (s *several) collect() error {
-	attempts := s.maxWait.attempts(s.opts)
+	attempts := s.waitLimit.attempts()
 	delays := claim.PollBackoff
 	for n := 1; ; n++ {
 		hasAll := s.tryRest()
@@ -72,7 +72,7 @@ func (s *several) tryRest() bool {
 // A call that does not queue tries its first lock alone. Otherwise two tries of the same free locks
 // could each get some, and both be refused.
 func (s *several) nextStep(from int) (step []int) {
-	queues := s.maxWait.attempts(s.opts) == 0
+	queues := s.waitLimit.attempts() == 0
 	for i := from; i < len(s.locks) && len(step) < send.MaxTogether; i++ {
 		if s.got[i] != nil {
 			continue
@@ -98,7 +98,7 @@ func (s *several) attempt(step []int) bool {
 			s.miss(i, w.result)
 			first = n
 		} else {
-			s.locks[i].caller(s.maxWait).emitReturned(w)
+			s.locks[i].caller(s.waitLimit).emitReturned(w)
 		}
 	}
 	for _, i := range step[first:] {
@@ -163,7 +163,7 @@ func (s *several) waitFor(i int) {
 		s.obstacle.result = result{waited: true}
 	}
 	s.got[i] = w
-	s.locks[i].caller(s.maxWait).emitReturned(w)
+	s.locks[i].caller(s.waitLimit).emitReturned(w)
 }
 
 // await waits for lock i as a call for it alone would. It gives the others back after keep.

@@ -9,6 +9,7 @@ import (
 	"github.com/warlock-go/warlock/internal/busy"
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
@@ -159,12 +160,16 @@ func (e refusedError) Error() string {
 
 // CallWithContext runs the Redis request f, but returns early when ctx is done.
 // It wraps the error with op and the key.
-func CallWithContext(ctx context.Context, b backend, op string, f func() error) error {
+func CallWithContext(
+	ctx context.Context, b backend, op string, f func(context.Context) error,
+) error {
 	if ctx == nil {
 		return errNilContext
 	}
+	ctx, loan := lazyctx.Borrow(ctx)
+	defer loan.Return()
 	start := time.Now()
-	_, err := guard.Wait(ctx, f)
+	_, err := guard.Wait(ctx, func() error { return f(ctx) })
 	switch {
 	case err == nil:
 		return nil

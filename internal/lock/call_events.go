@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 )
 
 // An Event is something that happened to a lock. Package warlock documents the fields.
@@ -62,7 +63,7 @@ func (r reporter) emit(ctx context.Context, e Event) {
 	e.Key = r.key
 	for _, observe := range r.opts.Observers {
 		err := guard.Call(func() error {
-			observe(ctx, e)
+			observe(lazyctx.Lender(ctx), e)
 			return nil
 		})
 		if err != nil {

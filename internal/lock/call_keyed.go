@@ -44,12 +44,12 @@ func (t *Template) Init(l *Lock, key string, stats *RetentionStats, parent Paren
 	return err
 }
 
-// LimitWait returns a copy of ctx that is canceled after maxWait. The caller must call
-// stop when it has finished waiting.
+// LimitWait returns a copy of ctx that is canceled after waitLimit.MaxWait. The caller must
+// call stop when it has finished waiting.
 func (t *Template) LimitWait(
-	ctx context.Context, maxWait MaxWait,
+	ctx context.Context, waitLimit WaitLimit,
 ) (limited context.Context, stop func()) {
-	return t.cfg.group.withMaxWait(ctx, maxWait)
+	return t.cfg.group.withMaxWait(ctx, waitLimit.MaxWait)
 }
 
 // IdleCount returns the number of idle grants among t's locks.

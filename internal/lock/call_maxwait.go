@@ -2,23 +2,35 @@ package lock
 
 import (
 	"context"
+	"sync"
 	"time"
+
+	"github.com/warlock-go/warlock/internal/lazyctx"
 )
 
-// A MaxWait limits how long a call waits for a lock. It is positive, or one of the constants.
-type MaxWait time.Duration
+// A WaitLimit says when a call gives up. The zero value sets no limit.
+type WaitLimit struct {
+	MaxWait  time.Duration // positive, 0 for none, or NoWait
+	Attempts int           // if positive, the call makes that many instead of queuing
+}
 
-const (
-	noLimit MaxWait = 0
-	NoWait  MaxWait = -1 // a call tries once instead of waiting
-)
+// NoWait makes a call try once instead of waiting.
+const NoWait time.Duration = -1
 
-// NewMaxWait returns the limit d. Less than a millisecond leaves no time for a request.
-func NewMaxWait(d time.Duration) MaxWait {
+// NewWaitLimit returns the limit of d alone. Less than a millisecond leaves no time for a request.
+func NewWaitLimit(d time.Duration) WaitLimit {
 	if d < time.Millisecond {
-		return NoWait
+		return WaitLimit{MaxWait: NoWait}
 	}
-	return MaxWait(d)
+	return WaitLimit{MaxWait: d}
+}
+
+// attempts returns how many attempts a call may make, or 0 if it waits in the queue.
+func (l WaitLimit) attempts() int {
+	if l.MaxWait == NoWait {
+		return 1
+	}
+	return l.Attempts
 }
 
 // A maxWaitError is the cause of a context that MaxWait has canceled.
@@ -36,7 +48,7 @@ type maxWaitContext struct {
 // waitDeadline returns when a wait under ctx ends if the lock's clock keeps pace with real time,
 // or zero if that is unknown.
 func waitDeadline(ctx context.Context) time.Time {
-	if limited, ok := ctx.(*maxWaitContext); ok {
+	if limited, ok := lazyctx.Lender(ctx).(*maxWaitContext); ok {
 		return limited.deadline
 	}
 	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil {
@@ -45,12 +57,11 @@ func waitDeadline(ctx context.Context) time.Time {
 	return time.Time{}
 }
 
-// withMaxWait returns a copy of ctx that is canceled after maxWait on g's clock, or ctx if that is
-// no duration. The caller must call stop when it has finished waiting.
+// withMaxWait returns a copy of ctx that is canceled after d on g's clock, or ctx if d is not
+// positive. The caller must call stop when it has finished waiting.
 func (g *group) withMaxWait(
-	ctx context.Context, maxWait MaxWait,
+	ctx context.Context, d time.Duration,
 ) (limited context.Context, stop func()) {
-	d := time.Duration(maxWait)
 	if d <= 0 {
 		return ctx, func() {}
 	}
@@ -63,15 +74,16 @@ func (g *group) withMaxWait(
 	if g.hooks.Track != nil { // hold the fake clock back until the call has given up
 		stopped = make(chan struct{})
 	}
+	var once sync.Once // cancel reads ctx, so stop must wait for the timer's call
 	timer := g.clock.AfterFunc(d, func() {
-		cancel(maxWaitError(d))
+		once.Do(func() { cancel(maxWaitError(d)) })
 		if stopped != nil {
 			<-stopped
 		}
 	})
 	return &maxWaitContext{Context: limited, deadline: deadline}, func() {
 		timer.Stop()
-		cancel(nil)
+		once.Do(func() { cancel(nil) })
 		if stopped != nil {
 			close(stopped)
 		}

@@ -8,9 +8,9 @@ import (
 // caller.call, and differ only in their policy.
 
 // caller returns the caller for a method of l.
-func (l *Lock) caller(maxWait MaxWait) caller {
+func (l *Lock) caller(waitLimit WaitLimit) caller {
 	l.checkInitialized()
-	return caller{cfg: l.cfg, opts: l.opts, maxWait: maxWait, backend: l.backend, queue: l}
+	return caller{cfg: l.cfg, opts: l.opts, waitLimit: waitLimit, backend: l.backend, queue: l}
 }
 
 func (l *Lock) checkInitialized() {
@@ -21,20 +21,20 @@ func (l *Lock) checkInitialized() {
 
 // Lock blocks until it has the lock. It panics on a permanent error.
 func (l *Lock) Lock(mode Mode) {
-	if _, err := l.caller(noLimit).call(context.Background(), mode, waitForever); err != nil {
+	if _, err := l.caller(WaitLimit{}).call(context.Background(), mode, waitForever); err != nil {
 		panic(repanic(err))
 	}
 }
 
-// LockContext blocks until it has the lock, ctx is done, or maxWait or Attempts is exceeded.
-func (l *Lock) LockContext(ctx context.Context, mode Mode, maxWait MaxWait) error {
-	_, err := l.caller(maxWait).lockContext(ctx, mode)
+// LockContext blocks until it has the lock, ctx is done, or waitLimit is exceeded.
+func (l *Lock) LockContext(ctx context.Context, mode Mode, waitLimit WaitLimit) error {
+	_, err := l.caller(waitLimit).lockContext(ctx, mode)
 	return err
 }
 
 // TryLock makes one attempt. It logs an error instead of returning it.
-func (l *Lock) TryLock(mode Mode, maxWait MaxWait) bool {
-	locked, err := l.TryLockContext(context.Background(), mode, maxWait)
+func (l *Lock) TryLock(mode Mode, waitLimit WaitLimit) bool {
+	locked, err := l.TryLockContext(context.Background(), mode, waitLimit)
 	if err != nil {
 		l.reporter().tryFailed(opNames[mode].tryMethod, err)
 	}
@@ -42,23 +42,23 @@ func (l *Lock) TryLock(mode Mode, maxWait MaxWait) bool {
 }
 
 // TryLockContext makes one attempt.
-func (l *Lock) TryLockContext(ctx context.Context, mode Mode, maxWait MaxWait) (bool, error) {
-	h, err := l.caller(maxWait).tryLock(ctx, mode)
+func (l *Lock) TryLockContext(ctx context.Context, mode Mode, waitLimit WaitLimit) (bool, error) {
+	h, err := l.caller(waitLimit).tryLock(ctx, mode)
 	return h != nil, err
 }
 
 // Do locks, runs fn, and unlocks.
 func (l *Lock) Do(
-	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
+	ctx context.Context, mode Mode, waitLimit WaitLimit, fn func(context.Context) error,
 ) error {
-	return l.caller(maxWait).do(ctx, mode, fn)
+	return l.caller(waitLimit).do(ctx, mode, fn)
 }
 
 // TryDo is Do with a single attempt. It reports whether fn ran.
 func (l *Lock) TryDo(
-	ctx context.Context, mode Mode, maxWait MaxWait, fn func(context.Context) error,
+	ctx context.Context, mode Mode, waitLimit WaitLimit, fn func(context.Context) error,
 ) (bool, error) {
-	return l.caller(maxWait).tryDo(ctx, mode, fn)
+	return l.caller(waitLimit).tryDo(ctx, mode, fn)
 }
 
 // Unlock unlocks l. It panics if l is not locked, and logs any other error.

@@ -42,10 +42,10 @@ var RealClock = lease.RealClock
 //
 // A new option belongs either to the lock or to the call.
 type Options struct {
-	Settings Settings
-	Call     CallOptions
-	Clock    clockwork.Clock // never nil
-	MaxWait  MaxWait         // not in Call, because the calls on one Mutex may differ in it
+	Settings  Settings
+	Call      CallOptions
+	Clock     clockwork.Clock // never nil
+	WaitLimit WaitLimit       // not in Call, because the calls on one Mutex may differ in it
 
 	// These choose the mode of Acquire and Do.
 	Limit  *int // take one of this many permits
@@ -89,21 +89,12 @@ type CallOptions struct {
 	BusyError busy.ErrorFunc // if nil, errors do not name the holder
 	Name      string         // identifies a group of locks in events
 	Observers []Observer
-	Attempts  int // limits the attempts of LockContext, which then does not queue
 
 	// OnWaitMoved, if not nil, is called when a call for several locks that has emitted Waiting moves
 	// on to another key. Package warlocktest needs that to count the waiters of each.
 	OnWaitMoved func(from, to string)
 
 	mayExpire bool // the holder need not release the lock
-}
-
-// attempts returns how many attempts a call may make, or 0 if it waits in the queue.
-func (m MaxWait) attempts(o *CallOptions) int {
-	if m == NoWait {
-		return 1
-	}
-	return o.Attempts
 }
 
 func (o *CallOptions) observed() bool { return len(o.Observers) > 0 }

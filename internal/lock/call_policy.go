@@ -11,10 +11,10 @@ import (
 )
 
 func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
-	ctx, stop := c.cfg.group.withMaxWait(ctx, c.maxWait)
+	ctx, stop := c.cfg.group.withMaxWait(ctx, c.waitLimit.MaxWait)
 	defer stop()
 	p := waitInQueue
-	if c.maxWait.attempts(c.opts) > 0 {
+	if c.waitLimit.attempts() > 0 {
 		p = tryRepeatedly
 	}
 	h, err := c.call(ctx, mode, p)
@@ -98,7 +98,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 			return nil, c.callError(w)
 		case w.result.permanent || w.ctx.Err() != nil:
 			return nil, c.callError(w)
-		case n == c.maxWait.attempts(c.opts):
+		case n == c.waitLimit.attempts():
 			return nil, c.attemptsError(w, n)
 		}
 		c.emitWaiting(w)
@@ -129,7 +129,7 @@ func (c *config) pause(ctx context.Context, d time.Duration, done func()) (doneA
 
 // timeoutOfAttempt returns the timeout for one attempt of a call whose context has its MaxWait.
 func (c caller) timeoutOfAttempt() time.Duration {
-	if c.maxWait == NoWait {
+	if c.waitLimit.MaxWait == NoWait {
 		return c.tryTimeout()
 	}
 	return c.attemptTimeout()
@@ -166,14 +166,14 @@ const (
 // real time.
 func (c caller) tryTimeout() time.Duration {
 	timeout := c.attemptTimeout()
-	switch c.maxWait {
-	case noLimit:
+	switch c.waitLimit.MaxWait {
+	case 0:
 		return timeout
 	case NoWait:
 		trips := min(noWaitRoundTrips*c.cfg.group.acquireLatency(), noWaitTimeout)
 		return min(timeout, noWaitTimeout+trips+c.cfg.silentServerWait)
 	}
-	return min(timeout, time.Duration(c.maxWait))
+	return min(timeout, c.waitLimit.MaxWait)
 }
 
 // attemptTimeout returns replyTimeout, unless the attempt may have to wait for another's reply

@@ -12,9 +12,9 @@ import (
 // A Semaphore is a gate whose permits are interchangeable. It must be initialized by
 // Init, and is safe for concurrent use. Copies share their permits.
 type Semaphore struct {
-	gate    *gate
-	opts    *CallOptions
-	maxWait MaxWait
+	gate      *gate
+	opts      *CallOptions
+	waitLimit WaitLimit
 }
 
 // Init initializes s as the semaphore on key. It panics on an invalid argument.
@@ -26,12 +26,12 @@ func (s *Semaphore) Init(r driver.Redis, key string, limit int, ttl time.Duratio
 	cfg, b := g.mustOpen(key, key, ttl, o.Settings)
 	s.gate = &gate{cfg: cfg, backend: b, parent: noParent{}, mode: Permit, limit: limit}
 	s.opts = &o.Call
-	s.maxWait = o.MaxWait
+	s.waitLimit = o.WaitLimit
 }
 
 // WithMaxWait returns a copy of s with that limit.
-func (s *Semaphore) WithMaxWait(maxWait MaxWait) Semaphore {
-	return Semaphore{gate: s.gate, opts: s.opts, maxWait: maxWait}
+func (s *Semaphore) WithMaxWait(waitLimit WaitLimit) Semaphore {
+	return Semaphore{gate: s.gate, opts: s.opts, waitLimit: waitLimit}
 }
 
 func (s *Semaphore) caller() caller {
@@ -39,7 +39,7 @@ func (s *Semaphore) caller() caller {
 		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
 	g := s.gate
-	return caller{cfg: g.cfg, opts: s.opts, maxWait: s.maxWait, backend: g.backend, queue: g}
+	return caller{cfg: g.cfg, opts: s.opts, waitLimit: s.waitLimit, backend: g.backend, queue: g}
 }
 
 // checkSemaphore returns an error if the limit or an option is invalid for a semaphore.

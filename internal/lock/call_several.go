@@ -9,6 +9,7 @@ import (
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/collect"
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 )
 
 // This file makes the locking of several Locks one call, with one outcome. call_collect.go gets the
@@ -19,12 +20,12 @@ import (
 // A several is one call that write-locks several Locks of a Template. It belongs to the caller's
 // goroutine.
 type several struct {
-	ctx     context.Context // limited by maxWait
-	cfg     *config
-	opts    *CallOptions // the user's
-	quiet   *CallOptions // the same without observers, for the collected holds
-	maxWait MaxWait
-	locks   []*Lock // sorted by key
+	ctx       context.Context // limited by waitLimit
+	cfg       *config
+	opts      *CallOptions // the user's
+	quiet     *CallOptions // the same without observers, for the collected holds
+	waitLimit WaitLimit
+	locks     []*Lock // sorted by key
 
 	mu  sync.Mutex // see giveBackAfter
 	got []*waiter  // for each lock, the waiter that has got it, or nil
@@ -41,13 +42,15 @@ type several struct {
 }
 
 // LockAll write-locks all of locks or none, and returns their holds. There must be at least one.
-// They must come from t, and be sorted by key. ctx must come from LimitWait with maxWait. If it has
-// already ended, the call always fails.
+// They must come from t, and be sorted by key. ctx must come from LimitWait with waitLimit.
+// If it has already ended, the call always fails.
 func (t *Template) LockAll(
-	ctx context.Context, locks []*Lock, maxWait MaxWait,
+	ctx context.Context, locks []*Lock, waitLimit WaitLimit,
 ) (holds []*Hold, err error) {
+	ctx, loan := lazyctx.Borrow(ctx)
+	defer loan.Return()
 	s := &several{
-		ctx: ctx, cfg: t.cfg, opts: t.opts, quiet: t.opts, maxWait: maxWait, locks: locks,
+		ctx: ctx, cfg: t.cfg, opts: t.opts, quiet: t.opts, waitLimit: waitLimit, locks: locks,
 		got: make([]*waiter, len(locks)), budget: t.cfg.newBudget(),
 	}
 	if s.opts.observed() {
@@ -73,7 +76,7 @@ func (t *Template) LockAll(
 
 // caller returns the caller for the lock with index i.
 func (s *several) caller(i int) caller {
-	c := s.locks[i].caller(s.maxWait)
+	c := s.locks[i].caller(s.waitLimit)
 	c.opts = s.quiet
 	c.scope = collected
 	return c
@@ -134,7 +137,7 @@ func (s *several) emitWaiting(l *Lock) {
 	case !s.opts.observed():
 	case s.reported == nil:
 		s.reported, s.awaited = l, l
-		l.caller(s.maxWait).emitWaiting(&waiter{ctx: s.ctx, observed: observedCall{start: &s.start}})
+		l.caller(s.waitLimit).emitWaiting(&waiter{ctx: s.ctx, observed: observedCall{start: &s.start}})
 	default:
 		s.moveWait(l)
 	}
@@ -156,7 +159,7 @@ func (s *several) emitResult(err error) {
 			s.moveWait(l)
 		}
 		w.observed = observedCall{start: &s.start, waiting: waited}
-		l.caller(s.maxWait).emitResult(w, w.result.hold, err)
+		l.caller(s.waitLimit).emitResult(w, w.result.hold, err)
 	}
 	switch {
 	case !s.opts.observed():

@@ -11,6 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/busy"
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
@@ -95,6 +96,8 @@ func (r *release) run(ctx context.Context) (err error) {
 	if g == nil {
 		return nil
 	}
+	ctx, loan := lazyctx.Borrow(ctx)
+	defer loan.Return()
 	defer func() { g.lock.onReleased(g, err) }()
 	r.begin()
 	switch err = r.lost; {

@@ -123,7 +123,7 @@ func (h *Hold) Extend(ctx context.Context, ttl time.Duration) error {
 		return err
 	}
 	h.pin() // the next holder must not inherit the longer lease
-	return CallWithContext(ctx, b, "extend", func() error {
+	return CallWithContext(ctx, b, "extend", func(ctx context.Context) error {
 		if h.status.Load() == handedOff {
 			return ErrNotHeld
 		}

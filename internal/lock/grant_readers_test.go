@@ -12,7 +12,7 @@ import (
 func TestCheckAfterTheLastReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		l := newLock(s.Client(), time.Hour, Settings{})
-		l.TryLock(Read, 0) // does not subscribe
+		l.TryLock(Read, WaitLimit{}) // does not subscribe
 		g := l.state.grant
 		l.Unlock(Read)
 		g.checkForWaiters(t.Context())

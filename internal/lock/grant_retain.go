@@ -10,6 +10,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -215,6 +216,8 @@ func (l *Lock) Yield(ctx context.Context) error {
 // YieldAll is Yield for locks, which must come from one Template. It returns an error for each,
 // including a hook's panic.
 func YieldAll(ctx context.Context, locks []*Lock) []error {
+	ctx, loan := lazyctx.Borrow(ctx)
+	defer loan.Return()
 	errs := make([]error, len(locks))
 	releases := make([]release, len(locks))
 	send.Together(ctx, len(locks), func(i int, b *send.Bundle) (blocks bool) {
@@ -232,7 +235,8 @@ func (l *Lock) yieldIdle(ctx context.Context) (r release) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if do := l.releaseIdleLocked(nil); len(do) > 0 {
-		r = release{grant: l.applyLocked(ctx, do)[0].grant, timeout: l.cfg.releaseTimeout(ctx)}
+		do = l.applyLocked(context.Background(), do)
+		r = release{grant: do[0].grant, timeout: l.cfg.releaseTimeout(ctx)}
 	}
 	return r
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -23,17 +24,19 @@ func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Dura
 	}
 
 	var u unlocking
-	u.begin(ctx, l, h, mode, timeout)
+	u.begin(l, h, mode, timeout)
 	return u.finish(ctx)
 }
 
 // unlockTogether unlocks n writers of one Template. at returns the arguments for Lock.unlock.
 func unlockTogether(ctx context.Context, n int, at func(i int) (*Lock, *Hold)) []error {
+	ctx, loan := lazyctx.Borrow(ctx)
+	defer loan.Return()
 	errs := make([]error, n)
 	all := make([]unlocking, n)
 	send.Together(ctx, n, func(i int, b *send.Bundle) (blocks bool) {
 		l, h := at(i)
-		all[i].begin(ctx, l, h, Write, unlockTimeout)
+		all[i].begin(l, h, Write, unlockTimeout)
 		return all[i].release.addTo(ctx, b)
 	}, func(i int) { errs[i] = all[i].finish(ctx) })
 	return errs
@@ -46,9 +49,9 @@ type unlocking struct {
 }
 
 // begin ends the hold locally. A hand-off or retention happens here, without Redis.
-func (u *unlocking) begin(ctx context.Context, l *Lock, h *Hold, mode Mode, timeout time.Duration) {
+func (u *unlocking) begin(l *Lock, h *Hold, mode Mode, timeout time.Duration) {
 	var space [4]action
-	ended, do := l.endHold(ctx, h, mode, l.now(), space[:0])
+	ended, do := l.endHold(h, mode, l.now(), space[:0])
 	if ended.hold == nil {
 		ended.err = l.notHeldError(mode)
 	}
@@ -57,7 +60,7 @@ func (u *unlocking) begin(ctx context.Context, l *Lock, h *Hold, mode Mode, time
 		if a.kind == doRelease && ended.hold != nil && a.grant == ended.hold.grant {
 			u.release = release{grant: a.grant, timeout: timeout}
 		} else {
-			l.start(ctx, []action{a})
+			l.start(context.Background(), []action{a})
 		}
 	}
 }
@@ -153,7 +156,7 @@ func (h *Hold) takeEndedLocked() endedHold {
 // endHold passes an unlock to the state machine, and returns the actions that
 // need Redis. ended.hold is nil if the lock was not held.
 func (l *Lock) endHold(
-	ctx context.Context, h *Hold, mode Mode, now time.Time, do []action,
+	h *Hold, mode Mode, now time.Time, do []action,
 ) (ended endedHold, remote []action) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,14 +165,14 @@ func (l *Lock) endHold(
 	}
 	g := l.grantToUnlockLocked(h, mode)
 	if g == nil {
-		return ended, l.applyLocked(ctx, do)
+		return ended, l.applyLocked(context.Background(), do)
 	}
 	ended = g.hold.takeEndedLocked()
 	if g != l.state.grant && !g.detached {
 		ended.err = l.backend.WrapError(opNames[mode].unlock, g.lease.Err())
 	}
 	keep := ended.err == nil && g.holders == 1 && l.keepGrantLocked(g, now)
-	do = l.applyLocked(ctx, l.state.onUnlock(g, !keep, do))
+	do = l.applyLocked(context.Background(), l.state.onUnlock(g, !keep, do))
 	ended.retained = keep && g.holders == 0
 	return ended, do
 }

@@ -122,7 +122,7 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions, sc
 		now = l.now()
 	}
 	if do := l.checkGrantAgeLocked(now, nil); len(do) > 0 {
-		l.performLocked(ctx, do)
+		l.performLocked(context.Background(), do)
 	}
 	if l.state.tryAddHolder(mode) {
 		return l.addHolderLocked(l.state.grant, opts, scope)

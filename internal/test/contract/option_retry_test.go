@@ -41,6 +41,27 @@ func TestRetryLimitsAttempts(t *testing.T) {
 	}
 }
 
+// The method WithMaxWait replaces the attempts. The options of a constructor both apply.
+func TestMethodWithMaxWaitReplacesRetry(t *testing.T) {
+	const limit, pause = 30 * time.Second, 100 * time.Millisecond
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
+		opts := []warlock.Option{warlock.WithRetry(3, pause), warlock.WithMaxWait(time.Hour)}
+		m := locktest.NewMutex(s, locktest.LongTTL, opts...)
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL, opts...)
+		for _, call := range []contextCall{
+			m.WithMaxWait(limit).LockContext,
+			locktest.NewRW(s, locktest.LongTTL, opts...).WithMaxWait(limit).RLockContext,
+			newSemaphore(s, 2, opts...).WithMaxWait(limit).Acquire,
+			lockAllCall(k.WithMaxWait(limit), "41", "42"),
+		} {
+			wantOnly(t, returnsAfter(t.Context(), t, limit, call), warlock.ErrNotAcquired)
+		}
+		wantOnly(t, returnsAfter(t.Context(), t, 2*pause, m.LockContext), warlock.ErrNotAcquired)
+		mustMatch(t, returnsAfter(t.Context(), t, 0, tryLockErr(m.WithMaxWait(limit).TryLockContext)), nil)
+	})
+}
+
 // An attempt counts even if it needs no request, because the same Mutex holds the lock.
 func TestRetryEndsWithoutExtraPause(t *testing.T) {
 	const timeout = time.Minute

@@ -15,7 +15,8 @@
 local replies, released = {}, {}
 for i = 1, #KEYS / 3 do
   LOCK, QUEUE, replies[i] = KEYS[3 * i - 2], KEYS[3 * i], 0
-  if redis.call('GET', LOCK) == ARGV[i] and redis.call('ZCARD', QUEUE) == 0 then
+  local holder = redis.call('GET', LOCK)
+  if holder == ARGV[i] and redis.call('ZCARD', QUEUE) == 0 then
     released[#released + 1], replies[i] = LOCK, 1
   end
 end
