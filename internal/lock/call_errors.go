@@ -12,6 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/lazyctx"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // The sentinel errors, which package warlock exports and documents.
@@ -79,6 +80,18 @@ func withReason(err error, b backend) error {
 	return err
 }
 
+// explainSilence returns the best known cause of err, if that only says that a request has had no
+// reply. While replicas are missing, replies are so slow that many requests are not even sent.
+func (c caller) explainSilence(err error) error {
+	if !errors.Is(err, claim.ErrNoReply) && !errors.Is(err, send.ErrBehind) {
+		return err
+	}
+	if missing := c.backend.MissingReplicas(); missing != nil {
+		return missing
+	}
+	return withReason(err, c.backend)
+}
+
 // callError returns the error for a call that failed, or whose context is done.
 func (c caller) callError(w *waiter) error {
 	op := opNames[w.mode].lock
@@ -86,9 +99,7 @@ func (c caller) callError(w *waiter) error {
 	if isCancellation(w.ctx, c.backend, r.err) {
 		return c.backend.WrapContextError(w.ctx, op, nil)
 	}
-	if errors.Is(r.err, claim.ErrNoReply) {
-		r.err = withReason(r.err, c.backend)
-	}
+	r.err = c.explainSilence(r.err)
 	if r.permanent || w.ctx.Err() == nil {
 		return c.backend.WrapError(op, r.err)
 	}
@@ -125,7 +136,7 @@ func (c caller) attemptsError(w *waiter, attempts int) error {
 	if attempts > 1 {
 		n = fmt.Sprint(attempts, " attempts")
 	}
-	if err := w.result.err; err != nil {
+	if err := c.explainSilence(w.result.err); err != nil {
 		return c.backend.WrapError(op, fmt.Errorf("%w (%s): %w", ErrUnavailable, n, err))
 	}
 	err := c.backend.WrapError(op, fmt.Errorf("%w in %s", ErrNotAcquired, n))

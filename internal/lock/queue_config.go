@@ -98,6 +98,7 @@ type backend interface {
 	claim.Backend
 	cleanup.Backend
 	Unreachable() error
+	MissingReplicas() error
 	HasFailed(d time.Duration) bool
 	ClientServed() bool
 	RenewAsync(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))

@@ -3,6 +3,7 @@ package quorum_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -96,6 +97,24 @@ func TestFirstLockRetriesBesideAFrozenServer(t *testing.T) {
 		m.Unlock()
 		time.Sleep(time.Minute)
 	})
+}
+
+// One server is too distant for the first read of the epochs, and another freezes at any moment.
+func TestServerFreezesDuringAFirstLock(t *testing.T) {
+	for _, frozen := range []int{0, 1} {
+		for at := ms; at < 30*ms; at += 2 * ms {
+			inBubble(t, func(t *testing.T, s servers) {
+				warmUp(t, s.process().guardedMutex())
+				p := s.process()
+				p.setRTT(2*ms, 2*ms, 150*ms)
+				time.AfterFunc(at, p.links[frozen].Freeze)
+				m := warlock.NewQuorumMutex(p.clients, key, 2*ttl) // so the epochs must be written
+				takesAtMost(t, 0, fmt.Sprint("Lock, frozen at ", at), m.LockContext)
+				m.Unlock()
+				time.Sleep(time.Minute)
+			})
+		}
+	}
 }
 
 // A process's first lock waits for each frozen server. WithMaxWait(0) leaves time for that, also
