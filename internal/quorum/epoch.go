@@ -213,27 +213,20 @@ func (q *Quorum) writeEpochs(
 	q.awaitWrites(written, started, replies)
 }
 
-// awaitWrites caches the results of n writes, and stores them in replies. Once a majority
-// has succeeded, it waits at most maxReplyTimeout for the rest, which may have frozen since
-// the read. It ignores later results.
+// awaitWrites caches the results of n writes, and stores them in replies. Any server may have
+// frozen since the read, so it waits at most maxReplyTimeout. Later writes go on, and the next sync
+// finds them.
 func (q *Quorum) awaitWrites(written <-chan epochReply, n int, replies []epochReply) {
-	var end <-chan time.Time
-	good := 0
+	end := time.After(maxReplyTimeout)
 	for range n {
 		select {
 		case f := <-written:
 			if f.err == nil {
 				f.err = q.cacheEpoch(f.server, f.info)
 			}
-			if f.err == nil {
-				good++
-			}
 			replies[f.server.index] = f
 		case <-end:
 			return
-		}
-		if end == nil && good >= q.majority {
-			end = time.After(maxReplyTimeout)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func TestServerFreezesDuringAFirstLock(t *testing.T) {
 				p.setRTT(2*ms, 2*ms, 150*ms)
 				time.AfterFunc(at, p.links[frozen].Freeze)
 				m := warlock.NewQuorumMutex(p.clients, key, 2*ttl) // so the epochs must be written
-				takesAtMost(t, 0, fmt.Sprint("Lock, frozen at ", at), m.LockContext)
+				takesAtMost(t, 3*time.Second, fmt.Sprint("Lock, frozen at ", at), m.LockContext)
 				m.Unlock()
 				time.Sleep(time.Minute)
 			})
