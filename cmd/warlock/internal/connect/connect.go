@@ -165,7 +165,7 @@ func (a address) clusterClient(l loginFunc) (redis.UniversalClient, error) {
 		return nil, err
 	}
 	if path := strings.Trim(a.base.Path, "/"); path != "" && path != "0" { // go-redis ignores it
-		return nil, errors.New("a Cluster supports only database 0")
+		return nil, errors.New("this command supports only database 0 on a Cluster")
 	}
 	if o.TLSConfig != nil && len(o.Addrs) > 1 {
 		o.TLSConfig.ServerName = "" // verify each host against its own name

@@ -190,7 +190,7 @@ var badURLs = []struct{ url, want string }{
 	{"redis://:SECRET123@db?pool_size=99999999999", "value is out of range"},
 	{"redis://:SECRET123@a,b?cluster=false", "unexpected option: cluster"},
 	{"redis://:SECRET123@a?cluster=true&master=m", "unexpected option: cluster"},
-	{"redis://:SECRET123@a/1?cluster=true", "only database 0"},
+	{"redis://:SECRET123@a/1?cluster=true", "this command supports only database 0 on a Cluster"},
 	{"redis://:SECRET123@a?master=m&route_by_latency=true", "value is out of range"},
 	{"rediss://jane:SECRET123#?@db:1", syntax},
 	{"redis://db/SECRET123@db", syntax},
