@@ -36,7 +36,8 @@ address. Browsers ask for it, and stay logged in for up to 12 hours. Programs
 send "Authorization: Bearer TOKEN". --log records failed logins and broken locks.
 
 Pass the host name that you type in the browser to --host. To prevent DNS
-rebinding, other names are refused, except localhost and that of --listen.
+rebinding, other names are refused, except that of --listen, and localhost and
+loopback addresses on any port.
 
 HTTPS needs a reverse proxy. It must pass on the Host header, set
 X-Forwarded-Proto, and allow 30 s between reads. It may serve the pages under

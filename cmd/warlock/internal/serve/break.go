@@ -67,7 +67,7 @@ func (s *Server) checkBreak(r *http.Request) (status int, problem string) {
 	switch {
 	case !s.AllowBreak:
 		return http.StatusForbidden, "breaking locks is disabled: restart with --allow-break"
-	case !sameOrigin(r.Header, s.hostAllowed):
+	case !s.sameOrigin(r):
 		return http.StatusForbidden, "cross-site request rejected"
 	case !secureEqual(r.Header.Get(csrfHeader), s.secret.csrfToken()):
 		return http.StatusForbidden, "invalid CSRF token, perhaps after a restart: reload the page"

@@ -25,9 +25,9 @@ func setSecurityHeaders(h http.Header) {
 	h.Set("Cache-Control", "no-store")
 }
 
-// Loopback reports whether the address listen is reachable only locally.
-func Loopback(listen string) bool {
-	host, _ := splitHost(listen)
+// Loopback reports whether address is reachable only locally.
+func Loopback(address string) bool {
+	host, _ := splitHost(address)
 	if host == "localhost" {
 		return true
 	}
@@ -38,20 +38,16 @@ func Loopback(listen string) bool {
 // hostAllowed reports whether host is an acceptable Host header for a server that
 // listens on listen. The check prevents DNS rebinding attacks.
 //
-// It accepts loopback and the listen host on the listen port, and any entry in
-// names. An entry without a port matches any port, or none.
+// It accepts the listen address, any entry in names, and loopback on any port, because a tunnel
+// may change the port. No other site can have a loopback name.
 func hostAllowed(host, listen string, names []string) bool {
+	return Loopback(host) || hasName(host, listen) || hasName(host, names...)
+}
+
+// hasName reports whether host is one of names. A name without a port matches any port, or none.
+func hasName(host string, names ...string) bool {
 	name, port := splitHost(host)
-	if name == "" {
-		return false
-	}
-	own, ownPort := splitHost(listen)
-	if samePort(port, ownPort) {
-		if slices.Contains([]string{"localhost", "127.0.0.1", "::1", own}, name) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(names, func(allowed string) bool {
+	return name != "" && slices.ContainsFunc(names, func(allowed string) bool {
 		other, otherPort := splitHost(allowed)
 		return name == other && (otherPort == "" || samePort(port, otherPort))
 	})
@@ -68,7 +64,7 @@ func splitHost(host string) (name, port string) {
 	name, port, err := net.SplitHostPort(host)
 	if err != nil {
 		name, port = host, ""
-		if strings.HasPrefix(host, "[") {
+		if strings.HasPrefix(host, "[") && strings.HasSuffix(host, "]") {
 			name = strings.Trim(host, "[]")
 		}
 	}
@@ -78,7 +74,7 @@ func splitHost(host string) (name, port string) {
 	return strings.TrimSuffix(strings.ToLower(name), "."), port
 }
 
-// sameOrigin reports whether a request comes from a page on an allowed host, or from
+// sameOrigin reports whether a request comes from a page on a served host, or from
 // a client that is not a browser. Browsers send at least one of the two headers
 // with every POST.
 func sameOrigin(h http.Header, served func(host string) bool) bool {

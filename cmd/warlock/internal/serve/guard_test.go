@@ -55,12 +55,18 @@ func TestHostAllowed(t *testing.T) {
 		{"[fe80::1]:7379", "[fe80:0::1%eth0]:7379", true},
 		{"[::1]", "[::1]:80", true},
 
+		// A tunnel may have any port and any loopback address.
+		{"localhost", "127.0.0.1:7379", true},
+		{"localhost:7380", "127.0.0.1:7379", true},
+		{"127.0.0.1:80", "127.0.0.1:7379", true},
+		{"127.0.0.2:7379", "127.0.0.1:7379", true},
+		{"[::1]:8000", "0.0.0.0:7379", true},
+
 		{"", "127.0.0.1:7379", false},
 		{"", ":7379", false},
 		{":7379", ":7379", false},
-		{"localhost", "127.0.0.1:7379", false},
-		{"localhost:7380", "127.0.0.1:7379", false},
-		{"127.0.0.1:80", "127.0.0.1:7379", false},
+		{"box:8000", "box:7379", false},
+		{"127.0.0.1.evil.example:8000", "127.0.0.1:7379", false},
 		{"evil.example:7379", "127.0.0.1:7379", false},
 		{"localhost.evil.example:7379", "127.0.0.1:7379", false},
 		{"evil.locks.example.com", "127.0.0.1:7379", false},
@@ -68,7 +74,6 @@ func TestHostAllowed(t *testing.T) {
 		{"other.example:7379", "127.0.0.1:7379", false},
 		{"tls.example:7379", "127.0.0.1:7379", false},
 		{"[fd00::6]:7379", "127.0.0.1:7379", false},
-		{"127.0.0.2:7379", "127.0.0.1:7379", false},
 		{"user@localhost:7379", "127.0.0.1:7379", false},
 		{"[::1", "127.0.0.1:7379", false},
 	} {

@@ -76,14 +76,16 @@ func (s *Server) loggedIn(r *http.Request) bool {
 	if token := bearer(r.Header.Get("Authorization")); token != "" {
 		return secureEqual(token, s.Token)
 	}
-	cookie, err := r.Cookie(s.cookieName())
+	cookie, err := r.Cookie(s.cookieName(r))
 	return err == nil && s.secret.validSession(cookie.Value, time.Now())
 }
 
-// cookieName includes the port, because cookies are shared by a host's ports.
-func (s *Server) cookieName() string {
-	_, port := splitHost(s.Listen)
-	return "warlock-" + port
+// cookieName tells apart the servers that share a host's cookies: those behind one proxy by the
+// port they listen on, and those behind tunnels by the port that the browser uses.
+func (s *Server) cookieName(r *http.Request) string {
+	_, listenPort := splitHost(s.Listen)
+	_, browserPort := splitHost(r.Host)
+	return "warlock-" + listenPort + "-" + browserPort
 }
 
 // requireLogin responds to an unauthenticated request. Pages get the login form.
@@ -110,7 +112,7 @@ const maxLoginBytes = 16 << 10
 
 // login handles the login form and redirects back to the page.
 func (s *Server) login(w http.ResponseWriter, r *http.Request) {
-	if !sameOrigin(r.Header, s.hostAllowed) {
+	if !s.sameOrigin(r) {
 		http.Error(w, "cross-site request rejected", http.StatusForbidden)
 		return
 	}
@@ -122,7 +124,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	http.SetCookie(w, &http.Cookie{
-		Name: s.cookieName(), Value: s.secret.newSession(time.Now()), Path: "/", HttpOnly: true,
+		Name: s.cookieName(r), Value: s.secret.newSession(time.Now()), Path: "/", HttpOnly: true,
 		SameSite: http.SameSiteLaxMode, // stay logged in when following a link from elsewhere
 		Secure:   r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https",
 	})

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -34,6 +35,7 @@ func TestPages(t *testing.T) {
 		"a foreign value":      testForeignValue,
 		"untrusted text":       testUntrustedText,
 		"login behind a proxy": testLoginBehindAProxy,
+		"two tunnels":          testTwoTunnels,
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := useTab(t, browser)
@@ -59,7 +61,8 @@ func (p *tab) serve(on *redistest.Server, o Options) webSite {
 		},
 	})
 	web := httptest.NewUnstartedServer(nil)
-	o.Listen, o.Logger = web.Listener.Addr().String(), slog.New(slog.DiscardHandler)
+	o.Listen = cmp.Or(o.Listen, web.Listener.Addr().String())
+	o.Logger = slog.New(slog.DiscardHandler)
 	o.Redis = "redis://redis.internal:6379/0"
 	s := New(o)
 	s.board.Every = lockPause
@@ -154,20 +157,46 @@ func testUntrustedText(p *tab, on *redistest.Server) {
 	p.shows("#free", "This lock is not held.")
 }
 
-// The proxy adds a path prefix.
-func testLoginBehindAProxy(p *tab, on *redistest.Server) {
-	s := p.serve(on, Options{Token: token, AllowBreak: true, Hosts: []string{"127.0.0.1"}})
-	p.expected = []string{"status of 401"} // the login form
-	hold(p.T, on, "a/b", "web-1/1")
-	proxy := httptest.NewServer(http.StripPrefix("/locks", &httputil.ReverseProxy{
+// proxy forwards the requests under prefix from another port to s, and returns the list's address.
+func (p *tab) proxy(s webSite, prefix string) string {
+	to := &url.URL{Scheme: "http", Host: strings.TrimPrefix(s.base, "http://")}
+	proxy := httptest.NewServer(http.StripPrefix(prefix, &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(&url.URL{Scheme: "http", Host: s.Listen})
+			r.SetURL(to)
 			r.Out.Host = r.In.Host
 		},
 	}))
 	p.Cleanup(proxy.Close)
 	p.Cleanup(proxy.CloseClientConnections)
-	p.open(proxy.URL + "/locks/")
+	return proxy.URL + prefix + "/"
+}
+
+// Two machines serve on the default port, and ssh -L gives each another port of localhost.
+func testTwoTunnels(p *tab, on *redistest.Server) {
+	p.expected = []string{"status of 401"} // the login form
+	hold(p.T, on, "a", "web-1/1")
+	o := Options{Listen: "127.0.0.1:7379", Token: token, AllowBreak: true}
+	first := p.proxy(p.serve(on, o), "")
+	second := p.proxy(p.serve(on, o), "")
+	for _, address := range []string{first, second} {
+		p.open(address)
+		p.press("#token", token)
+		p.click("button")
+		p.shows("#locks tbody th", "a")
+	}
+	p.open(first) // is still logged in
+	p.click("#locks tbody a")
+	p.click("#break")
+	p.click("#ask-break")
+	p.shows("#result", "Released the lock held by web-1/1.")
+}
+
+// The proxy adds a path prefix.
+func testLoginBehindAProxy(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{Token: token, AllowBreak: true, Hosts: []string{"127.0.0.1"}})
+	p.expected = []string{"status of 401"} // the login form
+	hold(p.T, on, "a/b", "web-1/1")
+	p.open(p.proxy(s, "/locks"))
 	p.press("#token", token)
 	p.click("button")
 	p.click("#locks tbody a")

@@ -109,7 +109,7 @@ func (s *Server) guarded(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		setSecurityHeaders(w.Header())
 		switch {
-		case !s.hostAllowed(r.Host):
+		case !hostAllowed(r.Host, s.Listen, s.Hosts):
 			problem := fmt.Sprintf("host %q is not allowed: add it with --host", r.Host)
 			http.Error(w, problem, http.StatusMisdirectedRequest)
 		case s.loggedIn(r) || isPublic(r):
@@ -120,7 +120,14 @@ func (s *Server) guarded(next http.Handler) http.Handler {
 	})
 }
 
-func (s *Server) hostAllowed(host string) bool { return hostAllowed(host, s.Listen, s.Hosts) }
+// sameOrigin reports whether r comes from a page of this server. That page is at the host that r
+// is for or, since a proxy may change the Host header, at one of s.Hosts. Any other port of
+// loopback may belong to another program.
+func (s *Server) sameOrigin(r *http.Request) bool {
+	return sameOrigin(r.Header, func(host string) bool {
+		return host == r.Host || hasName(host, s.Hosts...)
+	})
+}
 
 // checkKey returns the HTTP status for a request about key, and a message if the request must
 // be rejected. Every route that takes a key calls it before it asks Redis.

@@ -145,3 +145,25 @@ func TestSessionExpires(t *testing.T) {
 		}
 	}
 }
+
+// viaPort sends a request as it arrives through a tunnel from a port of the browser's machine.
+func viaPort(port string) func(*http.Request) {
+	return func(r *http.Request) { r.Host = "localhost:" + port }
+}
+
+// A page on another port of localhost belongs to another program, even on the port of --listen.
+func TestOriginThroughATunnel(t *testing.T) {
+	inSite(t, Options{Token: token}, func(t *testing.T, _ *redistest.Server, s *site) {
+		for origin, want := range map[string]int{
+			"http://localhost:8000": http.StatusSeeOther,
+			"http://localhost:8001": http.StatusForbidden,
+			"http://localhost:7379": http.StatusForbidden,
+			"http://127.0.0.1:8000": http.StatusForbidden,
+		} {
+			resp := s.do("POST", "/", form, viaPort("8000"), header("Origin", origin))
+			if resp.StatusCode != want {
+				t.Errorf("a login from %s: %s", origin, resp.Status)
+			}
+		}
+	})
+}

@@ -25,7 +25,7 @@ type hello struct {
 // stream sends events about the list, or about the lock in the query, until the client
 // disconnects.
 func (s *Server) stream(w http.ResponseWriter, r *http.Request) {
-	if !sameOrigin(r.Header, s.hostAllowed) {
+	if !s.sameOrigin(r) {
 		http.Error(w, "cross-site request rejected", http.StatusForbidden)
 		return
 	}
