@@ -27,6 +27,20 @@ const fastTimers = `{
 	setTimeout = (f, ms) => later(f, ms < 30_000 ? ms / 20 : 3_600_000);
 }`
 
+// lateObservers holds back the entries of an IntersectionObserver until its target is in range,
+// and delivers them together, as a busy browser may.
+const lateObservers = `IntersectionObserver = class extends IntersectionObserver {
+	constructor(callback, options) {
+		const queue = [];
+		super((entries) => {
+			queue.push(...entries);
+			if (queue.at(-1).isIntersecting) {
+				callback(queue.splice(0));
+			}
+		}, options);
+	}
+};`
+
 // startBrowser starts a headless Chromium that ends with the test, and returns its tab.
 // Without chromium in PATH it skips the test, or fails it if WARLOCK_REQUIRE_CHROMIUM is 1.
 func startBrowser(t *testing.T) context.Context {
@@ -47,6 +61,7 @@ func startBrowser(t *testing.T) context.Context {
 		chromedp.Flag("renderer-process-limit", "1"),
 		chromedp.Flag("disable-features",
 			"BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,Translate"),
+		chromedp.Flag("disable-smooth-scrolling", true), // an animation can swallow a key
 		chromedp.DisableGPU,
 		chromedp.WindowSize(1280, 800), // a narrow page hides empty cells
 		chromedp.StartTimeout(redistest.HangTimeout),
@@ -60,7 +75,7 @@ func startBrowser(t *testing.T) context.Context {
 		command(emulation.SetFocusEmulationEnabled,
 			emulation.SetFocusEmulationEnabledParams{Enabled: true}),
 		command(page.AddScriptToEvaluateOnNewDocument,
-			page.AddScriptToEvaluateOnNewDocumentParams{Source: fastTimers}))
+			page.AddScriptToEvaluateOnNewDocumentParams{Source: fastTimers + lateObservers}))
 	if err != nil {
 		t.Fatal(err)
 	}

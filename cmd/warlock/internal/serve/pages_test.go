@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -36,6 +38,7 @@ func TestPages(t *testing.T) {
 		"untrusted text":       testUntrustedText,
 		"login behind a proxy": testLoginBehindAProxy,
 		"two tunnels":          testTwoTunnels,
+		"end of a long list":   testEndOfALongList,
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := useTab(t, browser)
@@ -239,16 +242,32 @@ func testPause(p *tab, on *redistest.Server) {
 	p.shows("#error", "")
 }
 
+// holdAs locks key with an ID that ends in suffix.
+func holdAs(p *tab, on *redistest.Server, key, suffix string) {
+	if err := warlock.NewMutex(on.Admin, key, ttl).LockContext(p.Context()); err != nil {
+		p.Fatal(err)
+	}
+	on.Do("SET", key, "42000000-0000-4000-8000-000000000000:"+suffix, "KEEPTTL")
+}
+
+func testEndOfALongList(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	for i := range 600 {
+		holdAs(p, on, fmt.Sprint("job:", i), "1/web")
+	}
+	p.open(s.base)
+	p.shows("#more", "and 500 more")
+	for _, rows := range []int{200, 400, 600} {
+		p.run(chromedp.KeyEvent(kb.End))
+		p.until(fmt.Sprint("document.querySelectorAll('#locks tbody tr').length >= ", rows), "true")
+	}
+	p.shows("#more", "")
+}
+
 // takeLocksToSearch takes 267 locks.
 func takeLocksToSearch(p *tab, on *redistest.Server) {
-	client := on.Client()
 	for i := range 260 { // every ID has 42 at its start and in its middle
-		key := fmt.Sprint("job:", i)
-		if err := warlock.NewMutex(client, key, ttl).LockContext(p.Context()); err != nil {
-			p.Fatal(err)
-		}
-		id := fmt.Sprintf("42000000-0000-4000-8000-000000000000:42%03d/web", i)
-		on.Do("SET", key, id, "KEEPTTL")
+		holdAs(p, on, fmt.Sprint("job:", i), fmt.Sprintf("42%03d/web", i))
 	}
 	long := strings.Repeat("a", 300)
 	for _, key := range []string{"lock:1", "lock:a/b ", "old:lock:1", "get?q=[1]", "a b:c", long} {

@@ -40,8 +40,9 @@ for (const button of document.querySelectorAll("[data-sort]")) {
 }
 
 // Render more rows before the last one scrolls into view.
-const scrolled = new IntersectionObserver(([more]) => {
-	if (more.isIntersecting && list) {
+const scrolled = new IntersectionObserver((entries) => {
+	const more = entries.at(-1); // the earlier ones are out of date
+	if (more.isIntersecting && rowLimit < list?.locks.length) {
 		rowLimit *= 2;
 		show();
 		scrolled.unobserve(more.target); // so that it fires again if still in range
