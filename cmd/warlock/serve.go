@@ -43,9 +43,9 @@ HTTPS needs a reverse proxy. It must pass on the Host header, set
 X-Forwarded-Proto, and allow 30 s between reads. It may serve the pages under
 a path, which it must strip. Set a token then too, though serve does not insist.
 
-The search matches a lock's key, holder or mode, or a pattern for the whole key.
-It also finds waiters and other holders by the start of their name or ID. A
-value is shown or logged only if it has the form of warlock's IDs.`
+The search finds words in a lock's key, holders, waiters or mode, the start of
+an ID, or a pattern for the end of the key. The closest keys come first. A value
+is shown or logged only if it has the form of warlock's IDs.`
 
 func newServe(s *settings) *cobra.Command {
 	c := &serveCommand{settings: s}

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 	"github.com/redis/go-redis/v9"
@@ -32,6 +31,8 @@ func TestPages(t *testing.T) {
 		"pause":                testPause,
 		"errors":               testErrorsAreShown,
 		"search":               testSearch,
+		"order of a search":    testSearchOrder,
+		"search of whole text": testSearchOfWholeText,
 		"break":                testBreak,
 		"warnings of a break":  testBreakWarnings,
 		"a foreign value":      testForeignValue,
@@ -264,49 +265,6 @@ func testEndOfALongList(p *tab, on *redistest.Server) {
 	p.shows("#more", "")
 }
 
-// takeLocksToSearch takes 267 locks.
-func takeLocksToSearch(p *tab, on *redistest.Server) {
-	for i := range 260 { // every ID has 42 at its start and in its middle
-		holdAs(p, on, fmt.Sprint("job:", i), fmt.Sprintf("42%03d/web", i))
-	}
-	long := strings.Repeat("a", 300)
-	for _, key := range []string{"lock:1", "lock:a/b ", "old:lock:1", "get?q=[1]", "a b:c", long} {
-		hold(p.T, on, key, "api/1")
-	}
-	permits(p.T, on, "imports", 5, "import/1")
-	queue(p.T, on, "job:7", "Worker-5/142", 1)
-}
-
-func testSearch(p *tab, on *redistest.Server) {
-	s := p.serve(on, Options{})
-	takeLocksToSearch(p, on)
-	p.open(s.base + "/?sort=key&q=job+42")
-	p.shows("#count, #locks tbody th", "3 of 267|job:42|job:142|job:242")
-	// Each result differs from the one before, so that a page that has not changed fails.
-	for _, c := range []struct{ query, want string }{
-		{"old API", "old:lock:1"},
-		{"1/5 permits", "imports"},
-		{"worker-5", "job:7"},
-		{"42000000-0000-4000-8000-000000000000:42009", "job:9"},
-		{"8000-000000000000:42009", ""},
-		{"lock:*", `"lock:a/b "|lock:1`},
-		{"*:1 api", "lock:1|old:lock:1"},
-		{"job:?42", "job:142|job:242"},
-		{"job:25[8-7]", "job:257|job:258"},
-		{"job:25[^0-8]", "job:259"},
-		{"job:[\U0001F600-\uFFEE]", ""},
-		{"?q=[1", "get?q=[1]"},
-		{"a b:*", "a b:c"},
-		{`*\?q=\[?[\]]`, "get?q=[1]"},
-		{strings.Repeat("*a", 50) + "*b", ""},
-	} {
-		p.search(c.query)
-		p.shows("#locks tbody th", c.want)
-	}
-	p.search("<b>")
-	p.shows("#none", "No lock matches “<b>”.")
-}
-
 func testForeignValue(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{Pattern: "lock:*", AllowBreak: true})
 	on.Do("SET", "lock:a", `{"name":"hidden"}`, "PX", ttl.Milliseconds())
@@ -320,12 +278,4 @@ func testForeignValue(p *tab, on *redistest.Server) {
 	p.click("#ask-break")
 	p.shows("#result", "Released the lock held by (another program).")
 	p.shows("#holders tbody th", "web-1/1")
-}
-
-// search replaces the text in the search field.
-func (p *tab) search(query string) {
-	p.Helper()
-	p.call("#query", "focus")
-	p.call("#query", "select")
-	p.run(command(input.InsertText, input.InsertTextParams{Text: query}))
 }

@@ -50,9 +50,10 @@ type lockRow struct {
 	HeldFor int64  `json:"heldFor"`         // Held in ms, for sorting
 	State   string `json:"state,omitempty"` // the first holder's holderRow.State
 
-	// The holders and waiters, for searching.
-	Names []string `json:"names,omitempty"`
-	IDs   []string `json:"ids,omitempty"`
+	// For searching only, so not quoted.
+	RawKey string   `json:"rawKey,omitempty"` // up to maxRefBytes, if Key is quoted or truncated
+	Names  []string `json:"names,omitempty"`  // of the holders and waiters
+	IDs    []string `json:"ids,omitempty"`
 }
 
 // A lockView is the data for a lock's page.
@@ -113,11 +114,11 @@ func (row *lockRow) addNames(s warlock.Status, left *int) {
 		}
 	}
 	for _, h := range s.Holders {
-		shown := newHolderRow(h)
-		add(shown.ID, shown.Owner)
+		add(newHolderRow(h).ID, h.Owner)
 	}
 	for _, w := range s.Waiting {
-		add(identify(w.ID, w.Owner))
+		id, _ := identify(w.ID, w.Owner)
+		add(id, w.Owner)
 	}
 }
 
@@ -125,6 +126,9 @@ func newLockRow(l board.Lock, now time.Time) lockRow {
 	row := lockRow{
 		Ref: ref(l.Key), Key: text(l.Key), Mode: l.Mode.String(), Limit: l.Limit,
 		Holders: len(l.Holders) + l.MoreHolders, Waiting: l.Waiters(),
+	}
+	if row.Key != l.Key {
+		row.RawKey = l.Key[:min(len(l.Key), maxRefBytes)]
 	}
 	if len(l.Holders) > 0 {
 		first := newHolderRow(l.Holders[0])

@@ -31,11 +31,12 @@ type model struct {
 	width, height int // terminal size, or 0 if not yet known
 
 	snapshot  board.Snapshot // latest snapshot; At is zero until the first arrives
-	filter    string         // substring to find in keys, holders and waiters
+	filter    string         // text to find in keys, holders and waiters
+	locks     []board.Lock   // those of snapshot that match filter
 	filtering bool           // whether the filter is being typed
 	key       string         // key of the selected or open lock, or ""
 	selected  int            // index of the selected lock in the filtered list
-	moved     bool           // whether the user selected it; if not, the busiest is selected
+	moved     bool           // whether the user selected it; if not, the first is selected
 	first     int            // index of the first visible lock
 	page      page
 	back      page // page to return to from help
@@ -82,11 +83,12 @@ func (m model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		}
 	case tea.PasteMsg:
 		if m.filtering {
-			m.filter += printable(msg.Content)
+			m = m.typed(msg.Content)
 		}
 	case tea.KeyPressMsg:
 		m, cmd = m.press(msg)
 	}
+	m.locks = search(m.snapshot.Locks, m.filter)
 	return m.normalized(), cmd
 }
 
@@ -164,8 +166,15 @@ func (m model) edit(msg tea.KeyPressMsg) model {
 	case "up", "down", "pgup", "pgdown":
 		return m.move(msg.String())
 	default:
-		m.filter += printable(msg.Text)
+		return m.typed(msg.Text)
 	}
+	return m
+}
+
+// typed adds text to the filter, and selects the best match.
+func (m model) typed(text string) model {
+	m.filter += printable(text)
+	m.moved = m.moved && text == ""
 	return m
 }
 
@@ -191,9 +200,9 @@ func (m model) move(key string) model {
 		m.scroll += by
 		return m
 	}
-	if locks := m.locks(); len(locks) > 0 {
-		at := m.selectedIndex(locks) + by
-		m.key = locks[max(0, min(at, len(locks)-1))].Key
+	if len(m.locks) > 0 {
+		at := m.selectedIndex(m.locks) + by
+		m.key = m.locks[max(0, min(at, len(m.locks)-1))].Key
 		m.moved = by != -maxLines && (m.moved || by != 0)
 	}
 	return m
@@ -201,27 +210,6 @@ func (m model) move(key string) model {
 
 // maxLines exceeds the length of any list or page.
 const maxLines = 1 << 20
-
-// locks returns the locks in the snapshot that match the filter.
-func (m model) locks() []board.Lock {
-	if m.filter == "" {
-		return m.snapshot.Locks
-	}
-	return slices.DeleteFunc(slices.Clone(m.snapshot.Locks), func(l board.Lock) bool {
-		return !m.matches(l)
-	})
-}
-
-// matches reports whether l's key, holders or waiters contain the filter, or its key
-// matches the filter as a pattern.
-func (m model) matches(l board.Lock) bool {
-	has := func(text string) bool { return strings.Contains(text, m.filter) }
-	return has(quote(l.Key)) || board.Match(m.filter, l.Key) ||
-		slices.ContainsFunc(l.Holders, func(h warlock.Holder) bool { return has(holderName(h)) }) ||
-		slices.ContainsFunc(l.Waiting, func(w warlock.Waiter) bool {
-			return has(name(w.Owner, w.ID))
-		})
-}
 
 // selectedIndex returns the index of the selected lock in locks, or 0 if it is absent.
 func (m model) selectedIndex(locks []board.Lock) int {
@@ -237,7 +225,7 @@ func (m model) normalized() model {
 		m.scroll = max(0, min(m.scroll, lines-room))
 		return m
 	}
-	locks := m.locks()
+	locks := m.locks
 	if len(locks) == 0 {
 		m.key, m.first, m.moved = "", 0, false
 		return m

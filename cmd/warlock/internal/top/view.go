@@ -85,7 +85,7 @@ func (m model) frame() (above, below []line) {
 	if m.height >= blankHeight {
 		above = append(above, line{})
 	}
-	if m.height >= headerHeight && m.page == listPage && len(m.locks()) > 0 {
+	if m.height >= headerHeight && m.page == listPage && len(m.locks) > 0 {
 		t, _ := m.table()
 		above = append(above, line{t.header(), &faint})
 	}
@@ -208,7 +208,7 @@ var columns = []Column{
 
 func (m model) table() (table, [][]string) {
 	var rows [][]string
-	for _, l := range m.locks() {
+	for _, l := range m.locks {
 		rows = append(rows, m.cells(l))
 	}
 	return layout(columns, rows, m.width), rows
@@ -412,7 +412,7 @@ var help = []line{
 	{text: "g, G            go to the top, the bottom"},
 	{text: "enter           show the lock's holders and queue"},
 	{text: "esc             go back, or clear the filter"},
-	{text: "/               filter by key, holder or waiter"},
+	{text: "/               filter by key, pattern, holder or waiter; closest keys first"},
 	{text: "ctrl+z          suspend (resume with fg)"},
 	{text: "q, ctrl+c       quit"},
 	{},

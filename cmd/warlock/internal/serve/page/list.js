@@ -1,7 +1,7 @@
 // The list page.
 
 import { Rows, announcer, byId, modeText, setText, showText, watch } from "./rows.js";
-import { searchFor } from "./search.js";
+import { search } from "./search.js";
 
 const rows = new Rows(byId("locks"));
 const query = byId("query");
@@ -127,7 +127,7 @@ function sorted(locks) {
 // show renders the locks that match the search and returns their number.
 function show() {
 	const sought = query.value.trim();
-	const found = sorted(sought ? list.locks.filter(searchFor(sought)) : list.locks);
+	const found = sought ? search(sorted(list.locks), sought) : sorted(list.locks);
 	const focused = rows.focused();
 	rowLimit = Math.max(rowLimit, found.findIndex((lock) => lock.ref === focused) + 1);
 	rows.show(found.slice(0, rowLimit).map(row));
