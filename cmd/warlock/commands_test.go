@@ -278,7 +278,23 @@ func TestTopJSON(t *testing.T) {
 		}
 		c.wrote(`{"at":"2000-01-01T00:00:00Z","locks":[],"more":0}
 {"at":"2000-01-01T00:00:02Z",`+locks+`,"more":0}
-{"at":"2000-01-01T00:00:04…",`+locks+`,"more":0,"error":"…connection refused…"}
+{"at":"2000-01-01T00:00:04…",`+locks+`,"more":0,"age":2…,"error":"…connection refused…"}
 `, "warlock: context canceled…\n")
+	})
+}
+
+func TestKeyOfAnotherType(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("LPUSH", "list", "x")
+		const says = `"list": not a lock: the key (or a companion key) holds another type of data`
+		for _, line := range []string{"show list", "break list --yes", "wait list"} {
+			begin(t, s, line).wait(exitUnavailable).reports("inspect " + says)
+		}
+		begin(t, s, "run list -- true").wait(exitUnavailable).reports("lock " + says)
+		begin(t, s, "release list id").wait(exitNo).reports("…" + says)
+		c := begin(t, s, "top list --json")
+		c.cancel()
+		<-c.done
+		c.wrote(`…"error":"inspect `+strings.ReplaceAll(says, `"`, `\"`)+`"}`+"\n", "…\n")
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/wrongtype"
 )
 
 func main() {
@@ -78,6 +79,7 @@ func (w *checkedWriter) Write(p []byte) (n int, err error) {
 
 // oneLine returns the text of err on one line, without the "warlock: " prefix.
 func oneLine(err error) string {
-	lines := strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' || r == '\t' })
+	text, _ := wrongtype.Explain(err)
+	lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\t' })
 	return strings.TrimPrefix(strings.Join(lines, " "), "warlock: ")
 }

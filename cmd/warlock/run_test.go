@@ -277,7 +277,7 @@ func TestJobTerminatedByLeaseExpiry(t *testing.T) {
 func TestRunPermanentError(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("LPUSH", "list", "x")
-		begin(t, s, "run list -- true").wait(exitUnavailable).after(0).reports("…WRONGTYPE…")
+		begin(t, s, "run list -- true").wait(exitUnavailable).after(0).reports("…not a lock…")
 
 		s.Link.SetError("WRONGPASS invalid username-password pair")
 		c := begin(t, s, "run k --password-file", fileOf(t, "wr0ng "), "--", "true")

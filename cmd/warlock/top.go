@@ -43,7 +43,10 @@ unless the holder renews.
 Unless PATTERN is an exact key, top and serve scan the database: at full speed
 for 2 seconds, or about a million keys, and then with under 5% of one Redis core.
 So in a large database, a lock can take minutes to appear. Until every key has
-been scanned once, --json reports the number of keys scanned as "searched".`,
+been scanned once, --json reports the number of keys scanned as "searched".
+
+If a refresh fails, --json repeats the last locks, with "error" and their "age"
+in seconds.`,
 		Example: `  warlock top
   warlock top 'lock:invoice:*' --every 5s
   warlock top --json`,
@@ -123,7 +126,8 @@ func untilSignal(ctx context.Context) (context.Context, func()) {
 type snapshotJSON struct {
 	At    time.Time  `json:"at"`
 	Locks []lockJSON `json:"locks"`
-	More  int        `json:"more"` // number of locks omitted
+	More  int        `json:"more"`          // number of locks omitted
+	Age   float64    `json:"age,omitempty"` // of Locks in seconds, if the poll failed
 	Error string     `json:"error,omitempty"`
 
 	// Searched is the number of keys scanned, while the first scan is incomplete.
@@ -143,6 +147,7 @@ func (c *topCommand) print(cmd *cobra.Command, b *board.Board) error {
 		}
 		if s.Err != nil {
 			line.Error = oneLine(s.Err)
+			line.Age = s.Age().Seconds()
 		}
 		if err := out.Encode(line); err != nil {
 			cancel(&exit{status: exitNo, err: err})

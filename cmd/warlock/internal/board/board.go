@@ -32,6 +32,14 @@ type Snapshot struct {
 	Err error
 }
 
+// Age returns how old Locks were when the poll ended. It is 0 if they were never read.
+func (s Snapshot) Age() time.Duration {
+	if s.Found.IsZero() {
+		return 0
+	}
+	return s.At.Sub(s.Found)
+}
+
 // defaultMaxLocks is the default for Board.MaxLocks.
 const defaultMaxLocks = 1000
 

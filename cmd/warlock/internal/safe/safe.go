@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/warlock-go/warlock/cmd/warlock/internal/wrongtype"
 )
 
 // Name formats a key, owner or ID, truncated to limit characters. It uses Go
@@ -23,7 +25,8 @@ func Name(name string, limit int, special string) string {
 // Error returns the text of err on one line, truncated to limit characters, with
 // Go escapes for unprintable characters.
 func Error(err error, limit int) string {
-	line := strings.Join(strings.Fields(err.Error()), " ")
+	text, _ := wrongtype.Explain(err)
+	line := strings.Join(strings.Fields(text), " ")
 	line, rest := cut(strings.TrimPrefix(line, "warlock: "), limit)
 	var b strings.Builder
 	for _, r := range line {

@@ -30,6 +30,7 @@ func TestPages(t *testing.T) {
 		"live updates":         testLiveUpdates,
 		"pause":                testPause,
 		"errors":               testErrorsAreShown,
+		"another type":         testKeyOfAnotherType,
 		"search":               testSearch,
 		"order of a search":    testSearchOrder,
 		"search of whole text": testSearchOfWholeText,
@@ -218,15 +219,34 @@ func testErrorsAreShown(p *tab, on *redistest.Server) {
 	p.open(s.base)
 	p.shows("#locks tbody th", "a")
 	on.Kill()
-	p.until("document.getElementById('error').innerText.startsWith('Redis: ')", "true")
+	p.showsError(`The values are .+ old, from .+\. Cannot reach Redis: .+`)
 	p.shows("#locks tbody th", "a")
 	p.shows("#state", "stale")
 	on.Restart()
 	p.shows("#error", "")
 	p.expected = []string{"net::ERR_"}
 	s.close()
-	p.shows("#error", "Connection lost, reconnecting.")
+	p.showsError(`The values are .+ old, from .+\. Connection lost, reconnecting\.`)
 	p.shows("#state", "connection lost")
+	p.eval("Date.now = (now => () => now() + 3 * 3600_000)(Date.now)") // three hours pass
+	p.showsError(`The values are 3 h \d+ min old, .+`)
+}
+
+// showsError waits until the error banner matches a regular expression.
+func (p *tab) showsError(pattern string) {
+	p.Helper()
+	p.until(`document.querySelector("#error:not([hidden])").innerText`+
+		`.replace(/^`+pattern+`$/, "a match")`, "a match")
+}
+
+func testKeyOfAnotherType(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{Pattern: "list"})
+	on.Do("LPUSH", "list", "x")
+	for _, path := range []string{"/", "/lock?key=list"} {
+		p.open(s.base + path)
+		p.shows("#error", `inspect "list": not a lock: `+
+			"the key (or a companion key) holds another type of data.")
+	}
 }
 
 func testPause(p *tab, on *redistest.Server) {

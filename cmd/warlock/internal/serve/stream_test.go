@@ -81,3 +81,20 @@ func TestStreamsAreBounded(t *testing.T) {
 		}
 	})
 }
+
+// A page that opens during an outage cannot work out the age: its clock may differ.
+func TestStaleValuesHaveAnAge(t *testing.T) {
+	for _, query := range []string{"", "?key=a"} {
+		inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+			stream := s.watch(query)
+			read := time.UnixMilli(next[lockView](stream).At)
+			on.Link.Down()
+			for range 3 {
+				age := next[struct{ Age int64 }](stream).Age
+				if want := time.Since(read).Milliseconds(); age != want {
+					t.Errorf("%q: the age is %d ms, want %d", query, age, want)
+				}
+			}
+		})
+	}
+}

@@ -8,11 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/safe"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/wrongtype"
 )
 
 const (
@@ -31,6 +34,7 @@ type listView struct {
 	More  int       `json:"more"`            // number of locks omitted
 	Error string    `json:"error,omitempty"` // error from the latest poll
 	Old   bool      `json:"old,omitempty"`   // the poll failed, so Locks are stale
+	Age   int64     `json:"age"`             // ms since At; a browser's clock may differ
 
 	Searched int `json:"searched,omitempty"` // keys scanned, until the first scan completes
 	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters missing from Names and IDs
@@ -69,6 +73,7 @@ type lockView struct {
 	MoreWaiting int         `json:"moreWaiting"`     // number of waiters omitted
 	Error       string      `json:"error,omitempty"` // error from the latest poll
 	Old         bool        `json:"old,omitempty"`   // the poll failed, so the data is stale
+	Age         int64       `json:"age"`             // see listView.Age
 }
 
 type holderRow struct {
@@ -91,6 +96,7 @@ func newListView(s board.Snapshot) listView {
 	view := listView{
 		At: s.Found.UnixMilli(), Locks: make([]lockRow, len(s.Locks)), More: s.More,
 		Error: errorText(s.Err), Old: !s.Found.Equal(s.At), Searched: s.Searched,
+		Age: s.Age().Milliseconds(),
 	}
 	if s.Found.IsZero() {
 		view.At = 0
@@ -219,18 +225,24 @@ func text(s string) string { return safe.Name(s, maxTextLen, "") }
 // wholeText is like text, but does not truncate s.
 func wholeText(s string) string { return safe.Name(s, len(s), "") }
 
-// errorText formats an error of a request to Redis, which may be nil.
+// errorText formats an error of a request to Redis, which may be nil. It says what happened
+// before it gives the details.
 func errorText(err error) string {
-	const garbled = "unexpected reply" // the library goes on to quote it, values included
-	switch {
-	case err == nil:
+	if err == nil {
 		return ""
-	case errors.Is(err, warlock.ErrBadKey):
-		return safe.Error(err, maxErrorLen)
+	}
+	const garbled = "unexpected reply" // the library goes on to quote it, values included
+	details := safe.Error(err, maxErrorLen)
+	_, notALock := wrongtype.Explain(err)
+	switch {
+	case notALock, errors.Is(err, warlock.ErrBadKey):
+		return details
 	case strings.Contains(err.Error(), garbled):
 		return "Redis: " + garbled
+	case errors.As(err, new(redis.Error)):
+		return "Redis returned an error: " + details
 	}
-	return "Redis: " + safe.Error(err, maxErrorLen)
+	return "Cannot reach Redis: " + details
 }
 
 // lease formats the time left on a lease.

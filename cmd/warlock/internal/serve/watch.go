@@ -32,6 +32,9 @@ func (s *Server) watchLock(ctx context.Context, key string, show func([]byte)) {
 		if err == nil {
 			view = newLockView(status, s.secret, time.Now())
 		}
+		if view.At > 0 {
+			view.Age = time.Now().UnixMilli() - view.At
+		}
 		show(encode(view))
 		select {
 		case <-ctx.Done():

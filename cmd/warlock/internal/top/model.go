@@ -28,7 +28,8 @@ type model struct {
 	redis   string        // server and database to display
 	pattern string        // Redis glob pattern, or "" for all locks
 
-	width, height int // terminal size, or 0 if not yet known
+	width, height int       // terminal size, or 0 if not yet known
+	now           time.Time // as of the latest clock message
 
 	snapshot  board.Snapshot // latest snapshot; At is zero until the first arrives
 	filter    string         // text to find in keys, holders and waiters
@@ -57,8 +58,15 @@ type pollResult struct {
 // A tick triggers the next poll of the open lock.
 type tick struct{ generation int }
 
+// A clock message brings the time every second, so that stale values age while Redis hangs.
+type clock time.Time
+
+func nextClock() tea.Cmd {
+	return tea.Tick(time.Second, func(now time.Time) tea.Msg { return clock(now) })
+}
+
 // Init implements tea.Model.
-func (m model) Init() tea.Cmd { return nil }
+func (m model) Init() tea.Cmd { return nextClock() }
 
 // Update implements tea.Model.
 func (m model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
@@ -68,6 +76,9 @@ func (m model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		m.width, m.height = msg.Width, msg.Height
 	case board.Snapshot:
 		m.snapshot = msg
+	case clock:
+		m.now = time.Time(msg)
+		cmd = nextClock()
 	case pollResult:
 		if m.page == listPage || msg.generation != m.generation {
 			return m, nil

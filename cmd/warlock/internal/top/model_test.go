@@ -67,6 +67,12 @@ func screen(t *testing.T, width, height int, msgs ...any) string {
 	return strings.Join(strings.Fields(ansi.Strip(content)), " ")
 }
 
+// A wrongType is the reply to a script that reads a key of another type.
+type wrongType struct{}
+
+func (wrongType) Error() string { return "WRONGTYPE Operation against a key script: ff7b" }
+func (wrongType) RedisError()   {}
+
 func TestScreens(t *testing.T) {
 	all, failed, reversed := snapshot(), snapshot(), snapshot()
 	failed.At, failed.Err = noon.Add(time.Second), errors.New("refused\x1b[2J")
@@ -74,6 +80,8 @@ func TestScreens(t *testing.T) {
 	scanning := board.Snapshot{At: noon, Found: noon, Searched: 1000}
 	freed := pollResult{generation: 1, read: noon}
 	lost := pollResult{generation: 1, err: failed.Err}
+	reread := pollResult{generation: 1, read: noon.Add(time.Second)}
+	later := clock(noon.Add(125 * time.Second))
 	for want, msgs := range map[string][]any{
 		"> invoice:42 write web-3/4711 2m15s 8.2s 1 1m00s": {all},
 		"> imports 3/5 permits api +2":                     {all, "j", reversed},
@@ -81,16 +89,20 @@ func TestScreens(t *testing.T) {
 		"No key, holder or waiter contains xyz":            {all, "/", "xyz"},
 		"> invoice:42":                                     {all, "/", "xyz", "enter", "esc"},
 
-		"1 web-4/1 read 1m00s":          {all, "enter"},
-		"3 of 5 permits held":           {all, "j", "enter"},
-		"probably data and not a lock":  {all, "G", "k", "enter"},
-		"Not held.":                     {all, "enter", freed},
-		"Stale since 12:00:00: refused": {all, "enter", freed, lost},
-		"warlock top help":              {all, "?"},
+		"1 web-4/1 read 1m00s":         {all, "enter"},
+		"3 of 5 permits held":          {all, "j", "enter"},
+		"probably data and not a lock": {all, "G", "k", "enter"},
+		"Not held.":                    {all, "enter", freed},
+		"warlock top help":             {all, "?"},
 
-		"No lock has holders or waiters":       {board.Snapshot{At: noon, Found: noon}},
-		"Still scanning: 1000 keys":            {scanning},
-		`Stale since 12:00:00: refused\x1b[2J`: {all, failed},
+		"No lock has holders or waiters": {board.Snapshot{At: noon, Found: noon}},
+		"Still scanning: 1000 keys":      {scanning},
+
+		`Stale for 1.0s, since 12:00:00: refused\x1b[2J`: {all, failed},
+		"Stale for 2m05s, since 12:00:00: refused":       {all, failed, later},
+		"Stale for 2m04s, since 12:00:01: refused":       {all, "enter", reread, lost, later},
+		"Stale for 2m05s, since 12:00:00: ref":           {all, "enter", lost, later},
+		"not a lock: the key":                            {all, "enter", pollResult{generation: 1, err: wrongType{}}},
 	} {
 		if got := screen(t, 120, 16, msgs...); !strings.Contains(got, want) {
 			t.Errorf("the screen lacks %q: %s", want, got)

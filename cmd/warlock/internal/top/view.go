@@ -161,11 +161,16 @@ func (m model) status() (text string, bad bool) {
 	err, of := m.snapshot.Err, m.snapshot.Found
 	current := of.Equal(m.snapshot.At) // if so, any error affects only some locks
 	if m.page == lockPage && m.open != nil {
-		err, of, current = m.open.err, m.open.read, false
+		err, current = m.open.err, false
+		if shown, _ := m.openLock(); shown == nil || !m.open.read.IsZero() {
+			of = m.open.read // otherwise the lock is shown as the list last had it
+		}
 	}
 	switch {
 	case err != nil && !of.IsZero() && !current:
-		return "Stale since " + of.Format(time.TimeOnly) + ": " + errorText(err), true
+		age := max(m.now.Sub(of), m.snapshot.At.Sub(of))
+		return fmt.Sprintf("Stale for %s, since %s: %s",
+			shortDuration(age), of.Format(time.TimeOnly), errorText(err)), true
 	case err != nil:
 		return errorText(err), true
 	case m.page == listPage && m.snapshot.More > 0:

@@ -206,7 +206,8 @@ export function watch(url, { hello, news }) {
 		},
 		news(data) {
 			hasValues = data.at > 0;
-			banner.set("redis", data.error && `${data.error}. ${age(data)}`);
+			banner.setValues(data);
+			banner.set("redis", data.error && `${data.error}.`);
 			show();
 			news(data);
 		},
@@ -225,27 +226,60 @@ export function watch(url, { hello, news }) {
 	});
 }
 
-// age returns a note on when the values were read, if they are stale.
-function age({ at, old }) {
-	return old && at > 0 ? `The values are from ${new Date(at).toLocaleTimeString()}.` : "";
-}
-
-// An ErrorBanner shows the connection error or, if none, the Redis error. Screen
-// readers are notified when an error starts or ends, not when its text changes.
+// An ErrorBanner shows the connection error or, if none, the Redis error, after the age of
+// any stale values. Screen readers are notified when an error starts or ends, not when its text
+// changes.
 class ErrorBanner {
 	kind = ""; // kind of the error shown, or ""
 	#texts = { connection: "", redis: "" };
+	#values = { at: 0 }; // when the values were read: at by the server's clock, and since by ours
+
+	constructor() {
+		setInterval(() => this.#show(), 1_000);
+	}
+
+	// setValues records how old the values of a message are.
+	setValues({ at, age, old }) {
+		this.#values = { at, old, since: Date.now() - age };
+	}
 
 	// set sets the error of the given kind. An empty text clears it.
 	set(kind, text) {
 		this.#texts[kind] = text || "";
-		const now = Object.keys(this.#texts).find((k) => this.#texts[k] !== "") ?? "";
-		showText(byId("error"), this.#texts[now] ?? "");
-		document.documentElement.style.setProperty("--banner", `${byId("error").offsetHeight}px`);
-		document.body.classList.toggle("stale", now !== "");
-		if (now !== this.kind) {
-			announcer.say(this.#texts[now] ?? "The page is live again.");
-			this.kind = now;
+		const before = this.kind;
+		this.kind = Object.keys(this.#texts).find((k) => this.#texts[k] !== "") ?? "";
+		this.#show();
+		if (this.kind !== before) {
+			announcer.say(this.#texts[this.kind] ?? "The page is live again.");
 		}
 	}
+
+	#show() {
+		setText(byId("age"), this.#ageText());
+		setText(byId("cause"), this.#texts[this.kind] ?? "");
+		byId("error").hidden = this.kind === "";
+		document.documentElement.style.setProperty("--banner", `${byId("error").offsetHeight}px`);
+		document.body.classList.toggle("stale", this.kind !== "");
+	}
+
+	#ageText() {
+		const { at, old, since } = this.#values;
+		if (at === 0 || !old && this.kind !== "connection") {
+			return "";
+		}
+		const time = new Date(at).toLocaleTimeString();
+		return `The values are ${spanText(Date.now() - since)} old, from ${time}. `;
+	}
+}
+
+// spanText formats a number of milliseconds like "8 s" or "3 min 20 s".
+function spanText(ms) {
+	const [s, min, h, d] = [1, 60, 3600, 86400].map((unit) => Math.floor(ms / 1000 / unit));
+	if (min < 1) {
+		return `${Math.max(s, 0)} s`;
+	}
+	if (h < 1) {
+		return `${min} min ${s % 60} s`;
+	}
+	return d < 1 ? `${h} h ${min % 60} min` : `${d} d ${h % 24} h`;
 }
