@@ -14,8 +14,11 @@ func isFree(s warlock.Status) bool { return s.Mode == warlock.ModeFree && len(s.
 
 // patternHint returns a hint if s is free and its key has a *, and otherwise "". Such a key is
 // legal, but the user may conclude that all matching locks are free. The other characters of a
-// pattern are common in real keys, such as URLs.
+// pattern are common in real keys, such as URLs. An ellipsis also stands for other text.
 func patternHint(s warlock.Status) string {
+	if isFree(s) && strings.Contains(s.Key, "…") {
+		return "ls shortens long keys in a terminal: to see them, use warlock ls | cat"
+	}
 	if !isFree(s) || !strings.Contains(s.Key, "*") {
 		return ""
 	}
@@ -43,7 +46,7 @@ func withPatternHint(text string, s warlock.Status) string {
 
 // shellQuote returns text as one word for a shell. It escapes text that is unsafe for a terminal.
 func shellQuote(text string) string {
-	if safe.Name(text, len(text), "") == text {
+	if safe.IsPrintable(text) {
 		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 	}
 	var escaped strings.Builder

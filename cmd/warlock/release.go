@@ -30,19 +30,30 @@ permit. The holder notices the loss at its next renewal.
 The exit status is 1 if ID does not hold the lock.`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactArgs("a KEY", "an ID"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			client, err := s.client()
-			if err != nil {
-				return err
-			}
-			defer connect.Close(client)
-			err = warlock.Release(cmd.Context(), client, args[0], args[1])
-			if errors.Is(err, warlock.ErrNotHeld) {
-				return s.notHeldError(cmd.Context(), client, args[0], args[1])
-			}
-			return exitFor(err)
-		},
+		RunE:              s.release,
 	}
+}
+
+func (s *settings) release(cmd *cobra.Command, args []string) error {
+	arg, err := s.parseKey(args[0])
+	if err != nil {
+		return err
+	}
+	client, err := s.client()
+	if err != nil {
+		return err
+	}
+	defer connect.Close(client)
+	id := args[1]
+	key, err := arg.heldBy(cmd.Context(), client, id)
+	if err != nil {
+		return err
+	}
+	err = warlock.Release(cmd.Context(), client, key, id)
+	if errors.Is(err, warlock.ErrNotHeld) {
+		return s.notHeldError(cmd.Context(), client, key, id)
+	}
+	return exitFor(err)
 }
 
 // notHeldError reports that id does not hold the lock, and who does.
@@ -82,16 +93,21 @@ until then. If the holder is a stuck goroutine, it may keep blocking the other
 goroutines of its process until you restart that process.
 
 A string key with no expiry is probably data, not a lock; break deletes it.
-Keys of other types are left alone.`,
+Keys of other types are left alone. With --yes, KEY is taken literally unless
+you add --quoted.`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactArgs("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			key, err := s.parseKey(args[0])
+			if err != nil {
+				return err
+			}
 			client, err := s.client()
 			if err != nil {
 				return err
 			}
 			defer connect.Close(client)
-			return s.breakLock(cmd, client, args[0], yes)
+			return s.breakLock(cmd, client, key, yes)
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
@@ -101,12 +117,19 @@ Keys of other types are left alone.`,
 // breakLock releases key from its current holders. A holder that acquires the
 // lock while the user is being asked keeps it.
 func (s *settings) breakLock(
-	cmd *cobra.Command, client redis.UniversalClient, key string, yes bool,
+	cmd *cobra.Command, client redis.UniversalClient, arg keyArg, yes bool,
 ) error {
-	status, err := warlock.Inspect(cmd.Context(), client, key)
+	status, rival, err := arg.inspect(cmd.Context(), client)
+	key := status.Key
 	switch {
 	case err != nil:
 		return exitFor(err)
+	case rival != nil:
+		return arg.ambiguous()
+	case yes && key != arg.key: // a script may mean the literal key, and nobody is asked
+		return &exit{status: exitNo, err: fmt.Errorf(
+			"lock %q: nobody holds it in %s; to break the lock that ls lists, use %s",
+			arg.key, s.source.Name(), quotedArgs(key))}
 	case len(status.Holders) == 0:
 		text := withPatternHint("nobody holds it in "+s.source.Name(), status)
 		return &exit{status: exitNo, err: fmt.Errorf("lock %s: %s", strconv.Quote(key), text)}

@@ -23,6 +23,7 @@ import (
 type settings struct {
 	source connect.Source
 	log    bool
+	quoted bool // only some commands have this flag; see parseKey
 
 	// Tests that run in virtual time replace these operating system calls.
 	notify func(c chan os.Signal, signals []os.Signal)
@@ -51,10 +52,10 @@ connection can then impersonate Redis and read your password.`,
 		},
 	}
 	s.addFlags(root.PersistentFlags())
-	root.AddCommand(
-		newRun(s), newList(s), newShow(s), newWait(s), newRelease(s), newBreak(s),
-		newTop(s), newServe(s),
-	)
+	root.AddCommand(newRun(s), newList(s), newTop(s), newServe(s))
+	for _, cmd := range []*cobra.Command{newShow(s), newWait(s), newRelease(s), newBreak(s)} {
+		root.AddCommand(s.acceptListedKeys(cmd))
+	}
 	for _, cmd := range root.Commands() {
 		cmd.RunE = s.withChecks(cmd.RunE)
 	}

@@ -98,3 +98,14 @@ func TestBreakSaysWhatItWillDo(t *testing.T) {
 		wantLock(t, s, key, 1, 0)
 	}
 }
+
+func TestBreakAsksAboutAListedKey(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	hold(t, s, "k\xff", "web")
+	x := inTerminal(t, command(s, "break", `k\xff`))
+	x.shows(`Force lock "k\xff" to be released? [y/N]`)
+	x.types("y\n")
+	x.WantExit(0)
+	wantLock(t, s, "k\xff", 0, 0)
+}

@@ -15,8 +15,14 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
 )
 
+// A showCommand holds the flags of warlock show.
+type showCommand struct {
+	*settings
+	json bool
+}
+
 func newShow(s *settings) *cobra.Command {
-	var asJSON bool
+	c := &showCommand{settings: s}
 	cmd := &cobra.Command{
 		Use:               "show KEY",
 		SuggestFor:        []string{"get", "info", "inspect", "status"},
@@ -24,27 +30,36 @@ func newShow(s *settings) *cobra.Command {
 		Long:              showLong,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactArgs("a KEY"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			client, err := s.client()
-			if err != nil {
-				return err
-			}
-			defer connect.Close(client)
-			status, err := warlock.Inspect(cmd.Context(), client, args[0])
-			switch {
-			case err != nil:
-				return exitFor(err)
-			case asJSON:
-				err = printJSON(cmd, status)
-			default:
-				printStatus(cmd.OutOrStdout(), status, s.source.Name())
-			}
-			printPatternHint(cmd.ErrOrStderr(), status)
-			return err
-		},
+		RunE:              c.run,
 	}
-	jsonFlag(cmd, &asJSON)
+	jsonFlag(cmd, &c.json)
 	return cmd
+}
+
+func (c *showCommand) run(cmd *cobra.Command, args []string) error {
+	key, err := c.parseKey(args[0])
+	if err != nil {
+		return err
+	}
+	client, err := c.client()
+	if err != nil {
+		return err
+	}
+	defer connect.Close(client)
+	status, rival, err := key.inspect(cmd.Context(), client)
+	switch {
+	case err != nil:
+		return exitFor(err)
+	case c.json:
+		err = printJSON(cmd, status)
+	default:
+		printStatus(cmd.OutOrStdout(), status, c.source.Name())
+	}
+	if rival != nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", key.ambiguous())
+	}
+	printPatternHint(cmd.ErrOrStderr(), status)
+	return err
 }
 
 const showLong = `Show the holders of a lock or semaphore, and its waiters in queue order. This

@@ -27,7 +27,11 @@ it. Redis is polled, at intervals that grow to half a second.`,
 				err := fmt.Errorf("--wait %v: must not be negative", limit)
 				return &exit{status: exitUsage, err: err}
 			}
-			return s.waitUntilFree(cmd, args[0], limit)
+			key, err := s.parseKey(args[0])
+			if err != nil {
+				return err
+			}
+			return s.waitUntilFree(cmd, key, limit)
 		},
 	}
 	durationVar(cmd.Flags(), &limit, "wait", 0,
@@ -42,20 +46,19 @@ const (
 )
 
 // waitUntilFree polls key until it is free. A limit of 0 means no timeout.
-func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Duration) error {
+func (s *settings) waitUntilFree(cmd *cobra.Command, arg keyArg, limit time.Duration) error {
 	client, err := s.client()
 	if err != nil {
 		return err
 	}
 	defer connect.Close(client)
-	log := s.logger(cmd)
 	ctx, cancel := withOptionalTimeout(cmd.Context(), limit)
 	defer cancel()
 	defer s.reportOutages(cmd, client)()
 	outer := s.outerIDs()
 	last, wasBusy := error(warlock.ErrUnavailable), false
 	for pause := firstPollPause; ; pause = min(2*pause, maxPollPause) {
-		status, err := warlock.Inspect(ctx, client, key)
+		status, _, err := arg.inspect(ctx, client)
 		switch {
 		case err == nil && isFree(status):
 			if !wasBusy { // otherwise the key names a real lock
@@ -65,12 +68,13 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 		case err == nil:
 			outer.warnOnce(cmd.ErrOrStderr(), status)
 			last, wasBusy = busyError{status: status, seen: time.Now(), limit: limit}, true
-			log.Info("not free", "key", key, "mode", status.Mode, "waiting", len(status.Waiting))
+			s.logger(cmd).Info("not free", "key", status.Key, "mode", status.Mode,
+				"waiting", len(status.Waiting))
 		case ctx.Err() != nil:
 			return exitFor(last)
 		case errors.Is(err, warlock.ErrUnavailable), wasBusy && redis.IsAuthError(err):
 			last = err // credentials that worked before may be in the middle of a rotation
-			log.Warn("cannot check the lock; retrying", "key", key, "error", err)
+			s.logger(cmd).Warn("cannot check the lock; retrying", "key", arg.key, "error", err)
 		default:
 			return exitFor(err)
 		}

@@ -14,12 +14,25 @@ import (
 // quoting if the name could be misread or contains a character in special.
 func Name(name string, limit int, special string) string {
 	name, rest := cut(name, limit)
-	odd := func(r rune) bool { return !strconv.IsPrint(r) || strings.ContainsRune(special, r) }
-	if name == "" || name[0] == '"' || strings.TrimSpace(name) != name ||
-		!utf8.ValidString(name) || strings.ContainsFunc(name, odd) {
+	switch {
+	case !IsPrintable(name):
+		quoted := strconv.Quote(name)
+		name = `"` + shellEscapes.Replace(quoted[1:len(quoted)-1]) + `"`
+	case name == "" || name[0] == '"' || strings.TrimSpace(name) != name ||
+		strings.ContainsAny(name, special):
 		name = strconv.Quote(name)
 	}
 	return name + rest
+}
+
+// shellEscapes rewrites what a shell would interpret, so that a binary name can be pasted into one.
+var shellEscapes = strings.NewReplacer(
+	`\\`, `\x5c`, `\"`, `\x22`, "$", `\x24`, "`", `\x60`, "!", `\x21`, "'", `\x27`)
+
+// IsPrintable reports whether name is UTF-8 and has only printable characters.
+func IsPrintable(name string) bool {
+	isOdd := func(r rune) bool { return !strconv.IsPrint(r) }
+	return utf8.ValidString(name) && !strings.ContainsFunc(name, isOdd)
 }
 
 // Error returns the text of err on one line, truncated to limit characters, with

@@ -7,20 +7,21 @@ import (
 
 func TestName(t *testing.T) {
 	for name, want := range map[string]string{
-		"a b":         "a b",
-		"日本語":         "日本語",
-		"日本語日本語日本語":   "日本語日本語日本…",
-		"":            `""`,
-		" a":          `" a"`,
-		`"a"`:         `"\"a\""`,
-		`a\b`:         `"a\\b"`,
-		"a\x1b[31mb":  `"a\x1b[31mb"`,
-		"a\x9b31mb":   `"a\x9b31mb"`,
-		"a\u009b31mb": `"a\u009b31mb"`,
-		"a\nb":        `"a\nb"`,
-		"a\u202eb":    `"a\u202eb"`, // right-to-left override
-		"a\u200bb":    `"a\u200bb"`,
-		"a\u00a0b":    `"a\u00a0b"`,
+		"a b":          "a b",
+		"日本語":          "日本語",
+		"日本語日本語日本語":    "日本語日本語日本…",
+		"":             `""`,
+		" a":           `" a"`,
+		`"a"`:          `"\"a\""`,
+		`a\b`:          `"a\\b"`,
+		"a\x1b[31mb":   `"a\x1b[31mb"`,
+		"a\x9b31mb":    `"a\x9b31mb"`,
+		"a\u009b31mb":  `"a\u009b31mb"`,
+		"a\nb":         `"a\nb"`,
+		"a\u202eb":     `"a\u202eb"`, // right-to-left override
+		"a\u200bb":     `"a\u200bb"`,
+		"a\u00a0b":     `"a\u00a0b"`,
+		"\xff\\\"$`!'": `"\xff\x5c\x22\x24\x60\x21\x27"`,
 	} {
 		if got := Name(name, 8, `\`); got != want {
 			t.Errorf("Name(%q) = %s, want %s", name, got, want)
