@@ -19,7 +19,7 @@ type runFunc = func(*cobra.Command, []string) error
 func (s *settings) withChecks(run runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		for _, warning := range s.source.Warnings() {
-			fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", warning)
+			warn(cmd, warning)
 		}
 		ctx, cancel := context.WithCancelCause(cmd.Context())
 		defer cancel(nil)
@@ -33,5 +33,12 @@ func (s *settings) withChecks(run runFunc) runFunc {
 			e.err = s.source.Explain(e.err)
 		}
 		return err
+	}
+}
+
+// warn prints warning to standard error, unless it is empty.
+func warn(cmd *cobra.Command, warning string) {
+	if warning != "" {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", warning)
 	}
 }

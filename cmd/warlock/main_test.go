@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/eviction"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -25,6 +26,7 @@ func TestMain(m *testing.M) {
 		main()
 		syscall.Exit(0) // os.Exit would let the race detector sleep for a second
 	}
+	eviction.Timeout = redistest.HangTimeout
 	if filepath.Base(os.Args[0]) == "warlock" {
 		completionTimeout = child.Limit
 		main()

@@ -109,3 +109,11 @@ func TestBreakAsksAboutAListedKey(t *testing.T) {
 	x.WantExit(0)
 	wantLock(t, s, "k\xff", 0, 0)
 }
+
+func TestTopWarnsOfEviction(t *testing.T) {
+	t.Parallel()
+	x := startTop(t, redistest.Start(t, evicting...))
+	x.draws("volatile-lru")
+	x.types("q")
+	x.restores(0)
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/eviction"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/serve"
 )
 
@@ -103,6 +104,7 @@ func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 		stop()
 	})
 	fmt.Fprintf(cmd.OutOrStdout(), "Listening at http://%s/\n", listener.Addr())
+	warn(cmd, eviction.Check(ctx, client))
 	if err := server.Run(ctx, listener); err != nil {
 		return &exit{status: exitUnavailable, err: err}
 	}

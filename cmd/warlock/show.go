@@ -10,6 +10,7 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/eviction"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
@@ -56,9 +57,10 @@ func (c *showCommand) run(cmd *cobra.Command, args []string) error {
 		printStatus(cmd.OutOrStdout(), status, c.source.Name())
 	}
 	if rival != nil {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", key.ambiguous())
+		warn(cmd, key.ambiguous().Error())
 	}
 	printPatternHint(cmd.ErrOrStderr(), status)
+	warn(cmd, eviction.Check(cmd.Context(), client))
 	return err
 }
 

@@ -140,7 +140,12 @@ func (c *topCommand) print(cmd *cobra.Command, b *board.Board) error {
 	defer cancel(nil)
 	out := json.NewEncoder(cmd.OutOrStdout())
 	out.SetEscapeHTML(false)
+	var warning string
 	b.Run(ctx, func(s board.Snapshot) {
+		if s.Warning != warning {
+			warning = s.Warning
+			warn(cmd, warning)
+		}
 		line := snapshotJSON{At: s.At, Locks: []lockJSON{}, More: s.More, Searched: s.Searched}
 		for _, l := range s.Locks {
 			line.Locks = append(line.Locks, statusJSON(l.Status))

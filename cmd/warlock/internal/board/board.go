@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/eviction"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 )
 
@@ -30,6 +31,8 @@ type Snapshot struct {
 	// Err is the poll's error. Locks that could not be read, which is all of
 	// them if the whole poll failed, keep their previous state.
 	Err error
+
+	Warning string // about a server that evicts, or ""
 }
 
 // Age returns how old Locks were when the poll ended. It is 0 if they were never read.
@@ -71,6 +74,7 @@ type Board struct {
 	last        Snapshot
 
 	arrivals map[string]arrival // by key
+	eviction eviction.Cache
 }
 
 // sightings records when each holder of a lock was first seen, by ID.
@@ -130,6 +134,7 @@ func (b *Board) Poll(ctx context.Context) Snapshot {
 		s.At, s.Err = time.Now(), err
 		return s
 	}
+	s.Warning = b.eviction.Check(ctx, b.Client)
 	if !b.scanner.completed {
 		s.Searched = b.scanner.scanned
 	}

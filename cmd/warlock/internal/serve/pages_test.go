@@ -31,6 +31,7 @@ func TestPages(t *testing.T) {
 		"pause":                testPause,
 		"errors":               testErrorsAreShown,
 		"another type":         testKeyOfAnotherType,
+		"eviction":             testEvictionWarning,
 		"search":               testSearch,
 		"order of a search":    testSearchOrder,
 		"search of whole text": testSearchOfWholeText,
@@ -246,6 +247,24 @@ func testKeyOfAnotherType(p *tab, on *redistest.Server) {
 		p.open(s.base + path)
 		p.shows("#error", `inspect "list": not a lock: `+
 			"the key (or a companion key) holds another type of data.")
+	}
+}
+
+func testEvictionWarning(p *tab, on *redistest.Server) {
+	on.Do("CONFIG", "SET", "maxmemory", "100mb")
+	for policy, want := range map[string]string{
+		"noeviction": "",
+		"allkeys-lru": "Redis may evict a held lock and give it a second holder: " +
+			"change maxmemory-policy from allkeys-lru to noeviction.",
+	} {
+		on.Do("CONFIG", "SET", "maxmemory-policy", policy)
+		s := p.serve(on, Options{})
+		p.open(s.base)
+		p.shows("#count", "0")
+		p.shows("#warning", want)
+		p.open(s.base + "/lock?key=a")
+		p.shows("#mode", "free")
+		p.shows("#warning", want)
 	}
 }
 

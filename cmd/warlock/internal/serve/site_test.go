@@ -17,12 +17,14 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/eviction"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 func TestMain(m *testing.M) {
 	logging.Disable()                              // servers are stopped on purpose
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // locks are broken on purpose
+	eviction.Timeout = redistest.HangTimeout
 	os.Exit(m.Run())
 }
 

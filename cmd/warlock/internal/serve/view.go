@@ -36,6 +36,8 @@ type listView struct {
 	Old   bool      `json:"old,omitempty"`   // the poll failed, so Locks are stale
 	Age   int64     `json:"age"`             // ms since At; a browser's clock may differ
 
+	Warning string `json:"warning,omitempty"` // about a server that evicts
+
 	Searched int `json:"searched,omitempty"` // keys scanned, until the first scan completes
 	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters missing from Names and IDs
 }
@@ -70,10 +72,11 @@ type lockView struct {
 	Holders     []holderRow `json:"holders"`
 	MoreHolders int         `json:"moreHolders"` // number of holders omitted
 	Waiting     []waiterRow `json:"waiting"`
-	MoreWaiting int         `json:"moreWaiting"`     // number of waiters omitted
-	Error       string      `json:"error,omitempty"` // error from the latest poll
-	Old         bool        `json:"old,omitempty"`   // the poll failed, so the data is stale
-	Age         int64       `json:"age"`             // see listView.Age
+	MoreWaiting int         `json:"moreWaiting"`       // number of waiters omitted
+	Error       string      `json:"error,omitempty"`   // error from the latest poll
+	Old         bool        `json:"old,omitempty"`     // the poll failed, so the data is stale
+	Age         int64       `json:"age"`               // see listView.Age
+	Warning     string      `json:"warning,omitempty"` // see listView.Warning
 }
 
 type holderRow struct {
@@ -96,7 +99,7 @@ func newListView(s board.Snapshot) listView {
 	view := listView{
 		At: s.Found.UnixMilli(), Locks: make([]lockRow, len(s.Locks)), More: s.More,
 		Error: errorText(s.Err), Old: !s.Found.Equal(s.At), Searched: s.Searched,
-		Age: s.Age().Milliseconds(),
+		Age: s.Age().Milliseconds(), Warning: s.Warning,
 	}
 	if s.Found.IsZero() {
 		view.At = 0

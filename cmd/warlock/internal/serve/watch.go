@@ -6,6 +6,7 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/eviction"
 )
 
 const (
@@ -23,6 +24,7 @@ func (s *Server) watchList(ctx context.Context, show func([]byte)) {
 // watchLock polls the lock key until ctx is done.
 func (s *Server) watchLock(ctx context.Context, key string, show func([]byte)) {
 	view := newLockView(warlock.Status{Key: key}, s.secret, time.UnixMilli(0))
+	var evictions eviction.Cache
 	for ctx.Err() == nil {
 		status, err := s.inspect(ctx, key)
 		if ctx.Err() != nil {
@@ -31,6 +33,7 @@ func (s *Server) watchLock(ctx context.Context, key string, show func([]byte)) {
 		view.Error, view.Old = errorText(err), err != nil
 		if err == nil {
 			view = newLockView(status, s.secret, time.Now())
+			view.Warning = evictions.Check(ctx, s.Client)
 		}
 		if view.At > 0 {
 			view.Age = time.Now().UnixMilli() - view.At

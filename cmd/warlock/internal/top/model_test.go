@@ -82,6 +82,8 @@ func TestScreens(t *testing.T) {
 	lost := pollResult{generation: 1, err: failed.Err}
 	reread := pollResult{generation: 1, read: noon.Add(time.Second)}
 	later := clock(noon.Add(125 * time.Second))
+	warned := snapshot()
+	warned.Warning = strings.Repeat("may evict ", 12) + "a lock"
 	for want, msgs := range map[string][]any{
 		"> invoice:42 write web-3/4711 2m15s 8.2s 1 1m00s": {all},
 		"> imports 3/5 permits api +2":                     {all, "j", reversed},
@@ -93,6 +95,8 @@ func TestScreens(t *testing.T) {
 		"3 of 5 permits held":          {all, "j", "enter"},
 		"probably data and not a lock": {all, "G", "k", "enter"},
 		"Not held.":                    {all, "enter", freed},
+		warned.Warning:                 {warned},
+		"a lock. Held by a writer":     {warned, "enter"},
 		"warlock top help":             {all, "?"},
 
 		"No lock has holders or waiters": {board.Snapshot{At: noon, Found: noon}},

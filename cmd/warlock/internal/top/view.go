@@ -82,6 +82,7 @@ func (m model) frame() (above, below []line) {
 	if m.height >= redisHeight && m.page != helpPage {
 		above = append(above, line{text: elide(quote(m.redis), m.width)})
 	}
+	above = append(above, m.warning()...)
 	if m.height >= blankHeight {
 		above = append(above, line{})
 	}
@@ -100,6 +101,21 @@ func (m model) frame() (above, below []line) {
 		below = append(below, line{m.footer(), nil})
 	}
 	return above, below
+}
+
+// warning returns the lines of the snapshot's warning, if they fit above the content.
+func (m model) warning() []line {
+	if m.snapshot.Warning == "" {
+		return nil
+	}
+	lines := m.paragraph(m.snapshot.Warning + ".")
+	if m.height < redisHeight+len(lines) {
+		return nil
+	}
+	for i := range lines {
+		lines[i].style = &errorStyle
+	}
+	return lines
 }
 
 // content returns the visible content, padded to fill the frame.
@@ -179,6 +195,8 @@ func (m model) status() (text string, bad bool) {
 	case m.page == listPage && m.snapshot.Searched > 0:
 		return fmt.Sprintf("Still scanning: %d keys so far, more locks may appear",
 			m.snapshot.Searched), false
+	case m.snapshot.Warning != "" && m.warning() == nil:
+		return m.snapshot.Warning, true
 	}
 	return "", false
 }

@@ -206,6 +206,7 @@ export function watch(url, { hello, news }) {
 		},
 		news(data) {
 			hasValues = data.at > 0;
+			showText(byId("warning"), data.warning ? `${data.warning}.` : "");
 			banner.setValues(data);
 			banner.set("redis", data.error && `${data.error}.`);
 			show();
