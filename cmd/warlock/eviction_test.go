@@ -31,8 +31,9 @@ func TestEvictionWarning(t *testing.T) {
 	defer top.cancel()
 	hasRefreshed := func() bool { return strings.Count(top.stdout.String(), "\n") > 1 }
 	redistest.Eventually(t, hasRefreshed, "top refreshes")
-	if top.stderr.String() != evictionWarning+"\n" || strings.Contains(top.stdout.String(), "evict") {
-		t.Errorf("top wrote %q and %q", &top.stdout, &top.stderr)
+	stdout, stderr := top.stdout.String(), top.stderr.String()
+	if stderr != evictionWarning+"\n" || strings.Contains(stdout, "evict") {
+		t.Errorf("top wrote %q and %q", stdout, stderr)
 	}
 
 	s.Do("ACL", "SETUSER", "default", "-info")

@@ -33,8 +33,9 @@ func Check(ctx context.Context, client redis.UniversalClient) string {
 		return ""
 	}
 	const maxPolicyLen = 40
+	policy = safe.Name(policy, maxPolicyLen, "")
 	return fmt.Sprintf("Redis may evict a held lock and give it a second holder: "+
-		"change maxmemory-policy from %s to noeviction%s", safe.Name(policy, maxPolicyLen, ""), where)
+		"change maxmemory-policy from %s to noeviction%s", policy, where)
 }
 
 // clusterPolicy returns the policy of a master that evicts, or "".

@@ -74,17 +74,13 @@ func (wrongType) Error() string { return "WRONGTYPE Operation against a key scri
 func (wrongType) RedisError()   {}
 
 func TestScreens(t *testing.T) {
-	all, failed, reversed := snapshot(), snapshot(), snapshot()
-	failed.At, failed.Err = noon.Add(time.Second), errors.New("refused\x1b[2J")
+	all, reversed := snapshot(), snapshot()
 	slices.Reverse(reversed.Locks)
 	scanning := board.Snapshot{At: noon, Found: noon, Searched: 1000}
 	freed := pollResult{generation: 1, read: noon}
-	lost := pollResult{generation: 1, err: failed.Err}
-	reread := pollResult{generation: 1, read: noon.Add(time.Second)}
-	later := clock(noon.Add(125 * time.Second))
 	warned := snapshot()
 	warned.Warning = strings.Repeat("may evict ", 12) + "a lock"
-	for want, msgs := range map[string][]any{
+	wantScreens(t, map[string][]any{
 		"> invoice:42 write web-3/4711 2m15s 8.2s 1 1m00s": {all},
 		"> imports 3/5 permits api +2":                     {all, "j", reversed},
 		"> user write (probably data)":                     {all, "/", "u*r", "enter"},
@@ -101,13 +97,29 @@ func TestScreens(t *testing.T) {
 
 		"No lock has holders or waiters": {board.Snapshot{At: noon, Found: noon}},
 		"Still scanning: 1000 keys":      {scanning},
+	})
+}
 
+func TestScreensOfErrors(t *testing.T) {
+	all, failed := snapshot(), snapshot()
+	failed.At, failed.Err = noon.Add(time.Second), errors.New("refused\x1b[2J")
+	read := pollResult{generation: 1, read: noon.Add(time.Second)}
+	lost := pollResult{generation: 1, err: failed.Err}
+	notALock := pollResult{generation: 1, err: wrongType{}}
+	later := clock(noon.Add(125 * time.Second))
+	wantScreens(t, map[string][]any{
 		`Stale for 1.0s, since 12:00:00: refused\x1b[2J`: {all, failed},
 		"Stale for 2m05s, since 12:00:00: refused":       {all, failed, later},
-		"Stale for 2m04s, since 12:00:01: refused":       {all, "enter", reread, lost, later},
+		"Stale for 2m04s, since 12:00:01: refused":       {all, "enter", read, lost, later},
 		"Stale for 2m05s, since 12:00:00: ref":           {all, "enter", lost, later},
-		"not a lock: the key":                            {all, "enter", pollResult{generation: 1, err: wrongType{}}},
-	} {
+		"not a lock: the key":                            {all, "enter", notALock},
+	})
+}
+
+// wantScreens checks that each key is on the screen after its messages, and that small screens fit.
+func wantScreens(t *testing.T, screens map[string][]any) {
+	t.Helper()
+	for want, msgs := range screens {
 		if got := screen(t, 120, 16, msgs...); !strings.Contains(got, want) {
 			t.Errorf("the screen lacks %q: %s", want, got)
 		}
