@@ -3,6 +3,7 @@ package systemtest
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,11 +20,7 @@ import (
 // serveAfterSlotMove is a subtest of TestOnACluster.
 func (d deployment) serveAfterSlotMove(t *testing.T) {
 	d.serveWaitersAfter(t, func(from *redistest.Server) {
-		to := d.masters[0]
-		if to == from {
-			to = d.masters[1]
-		}
-		redistest.MoveSlot(t, from, to, movingKey, func() {})
+		redistest.MoveSlot(t, from, d.otherThan(from), movingKey, func() {})
 	})
 }
 
@@ -32,22 +29,7 @@ func TestWaitersAreServedAfterAClusterFailover(t *testing.T) {
 	d := twoMasters(t)
 	replica := redistest.StartNode(t, "--cluster-node-timeout", "3600000")
 	d.serveWaitersAfter(t, func(master *redistest.Server) {
-		id := fmt.Sprint(replica.Do("CLUSTER", "MYID"))
-		for _, s := range d.masters {
-			redistest.Meet(t, replica, s)
-			redistest.Meet(t, s, replica)
-		}
-		master.Do("CONFIG", "SET", "repl-diskless-sync-delay", 0)
-		replica.Do("CLUSTER", "REPLICATE", master.Do("CLUSTER", "MYID"))
-		master.AwaitReplicas(1)
-		for _, s := range d.masters { // the voters must know whose replica it is
-			redistest.Eventually(t, func() bool {
-				replicas := s.Do("CLUSTER", "REPLICAS", master.Do("CLUSTER", "MYID"))
-				return strings.Contains(fmt.Sprint(replicas), id)
-			}, "the masters know the replica")
-		}
-		replica.Do("CLUSTER", "FAILOVER")
-		redistest.Eventually(t, func() bool { return master.Info("role") == "slave" }, "it is demoted")
+		redistest.FailOver(t, master, d.otherThan(master), replica)
 	})
 }
 
@@ -63,7 +45,7 @@ func (d deployment) serveWaitersAfter(t *testing.T, move func(master *redistest.
 	locktest.Lock(t, holder)
 	master := d.masters[0]
 	if len(movingKeys(master)) == 0 {
-		master = d.masters[1]
+		master = d.otherThan(master)
 	}
 	served := make(chan error, processes)
 	for range processes {
@@ -79,4 +61,8 @@ func (d deployment) serveWaitersAfter(t *testing.T, move func(master *redistest.
 	for range processes {
 		must(t, locktest.Wait(t, served, "the next waiter is served"))
 	}
+}
+
+func (d deployment) otherThan(master *redistest.Server) *redistest.Server {
+	return d.masters[1-slices.Index(d.masters, master)]
 }

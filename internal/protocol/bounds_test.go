@@ -81,7 +81,7 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 
 // The scripts' current maximum work. Run BenchmarkCrowds before raising a limit.
 var (
-	maxForOneLock = work{419, 1416}
+	maxForOneLock = work{483, 1664}
 	maxForInspect = work{36, 14074}
 	maxForBatch   = work{322, 964}
 

@@ -58,11 +58,7 @@ func ClusterOK(s *Server) bool {
 func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	tb.Helper()
 	slot := from.Do("CLUSTER", "KEYSLOT", key)
-	// The new owner must get the higher epoch. Otherwise a late message from
-	// the old owner takes the slot back, and the nodes redirect to each other.
-	Eventually(tb, func() bool {
-		return from.epoch("current") == to.epoch("current") && from.epoch("my") != to.epoch("my")
-	}, "the nodes agree on their epochs")
+	awaitEpochs(tb, from, to)
 	BeginMigration(tb, from, to, key)
 	const maxKeys = 10000
 	if keys := from.Do("CLUSTER", "GETKEYSINSLOT", slot, maxKeys).([]any); len(keys) > 0 {
@@ -72,6 +68,35 @@ func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	for _, s := range []*Server{to, from} {
 		s.Do("CLUSTER", "SETSLOT", slot, "NODE", to.nodeID())
 	}
+}
+
+// awaitEpochs waits until the next owner of a slot will get the highest epoch. Otherwise a late
+// message from the old owner takes the slot back, and the nodes redirect to each other.
+func awaitEpochs(tb TB, a, b *Server) {
+	tb.Helper()
+	Eventually(tb, func() bool {
+		return a.epoch("current") == b.epoch("current") && a.epoch("my") != b.epoch("my")
+	}, "the nodes agree on their epochs")
+}
+
+// FailOver has a new node replicate master and take its place, in a cluster of master and other.
+// It holds no election, which could time out.
+func FailOver(tb TB, master, other, node *Server) {
+	tb.Helper()
+	awaitEpochs(tb, master, other)
+	for _, s := range []*Server{master, other} {
+		Meet(tb, node, s)
+		Meet(tb, s, node)
+	}
+	master.Do("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+	node.Do("CLUSTER", "REPLICATE", master.nodeID())
+	master.AwaitReplicas(1)
+	Eventually(tb, func() bool {
+		current := node.epoch("current")
+		return ClusterOK(node) && current == master.epoch("current") && current == other.epoch("current")
+	}, "the replica knows the cluster")
+	node.Do("CLUSTER", "FAILOVER", "TAKEOVER")
+	Eventually(tb, func() bool { return master.Info("role") == "slave" }, "the master is demoted")
 }
 
 // BeginMigration starts migrating key's slot, without moving any keys.
