@@ -17,7 +17,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-//go:embed lua54.lua
+//go:embed testdata/lua54.lua
 var lua54 string
 
 // HasLua54 reports whether WARLOCK_LUA54 names an interpreter for [AsLua54].
