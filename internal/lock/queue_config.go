@@ -14,7 +14,6 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/quorum"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A config is what the engine knows about a lock, apart from its key and its calls. All locks of
@@ -120,21 +119,19 @@ type store interface {
 }
 
 // A serverStore is one server or cluster.
-type serverStore struct {
-	sender      send.Sender
-	permissions *protocol.Permissions
-}
+type serverStore struct{ permissions *protocol.Permissions }
 
 func (s *serverStore) configure(c *config, ttl time.Duration) error {
-	wait, err := protocol.NewReplicas(s.sender.Client(), c.Replicas, ttl)
+	client := c.group.senders[0].Client()
+	wait, err := protocol.NewReplicas(client, c.Replicas, ttl)
 	c.replicaWait = wait
 	c.silentServerWait = 2 * wait.Timeout() // another try's WAIT, and its own
-	c.mayBeSharded = s.sender.Client().Describe().Kind != driver.Single
+	c.mayBeSharded = client.Describe().Kind != driver.Single
 	return err
 }
 
 func (s *serverStore) newBackend(c *config, key string) (backend, error) {
-	l, err := protocol.New(s.sender, key)
+	l, err := protocol.New(c.group.senders[0], key)
 	if err != nil {
 		return nil, err
 	}
@@ -144,10 +141,7 @@ func (s *serverStore) newBackend(c *config, key string) (backend, error) {
 }
 
 // A quorumStore is a quorum of servers.
-type quorumStore struct {
-	quorum  *quorum.Quorum
-	senders quorum.Senders
-}
+type quorumStore struct{ quorum *quorum.Quorum }
 
 func (s *quorumStore) configure(c *config, ttl time.Duration) error {
 	if c.Replicas > 0 {
@@ -160,5 +154,5 @@ func (s *quorumStore) configure(c *config, ttl time.Duration) error {
 }
 
 func (s *quorumStore) newBackend(c *config, key string) (backend, error) {
-	return s.quorum.Lock(s.senders, key, c.MinHold)
+	return s.quorum.Lock(c.group.senders, key, c.MinHold)
 }

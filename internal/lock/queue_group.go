@@ -29,7 +29,7 @@ type group struct {
 	batching batching
 	hooks    Hooks
 	store    store
-	senders  []send.Sender // the store's, one for each client
+	senders  []send.Sender // one for each client of the store
 	prefix   string        // what the keys of a Keyed start with, and otherwise ""
 	created  *clockReading // nil if clock is RealClock
 
@@ -71,7 +71,7 @@ func newGroup(clock clockwork.Clock, hooks Hooks, b batching) *group {
 func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := newGroup(clock, hooks, b)
 	g.senders = []send.Sender{g.newSender(c.direct)}
-	g.store = &serverStore{sender: g.senders[0], permissions: c.permissions}
+	g.store = &serverStore{permissions: c.permissions}
 	g.claims.Subscriber = c.subscriber()
 	g.releases = &c.releases
 	g.logLimiter = &c.logLimiter
@@ -84,7 +84,7 @@ func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *
 func newQuorumGroup(q *quorum.Quorum, clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := newGroup(clock, hooks, b)
 	g.senders = q.Senders(g.newSender)
-	g.store = &quorumStore{quorum: q, senders: g.senders}
+	g.store = &quorumStore{quorum: q}
 	g.claims.Subscriber = q.Subscriber()
 	g.releases = &q.Releases
 	g.logLimiter = &q.Log

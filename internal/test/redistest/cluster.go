@@ -97,6 +97,25 @@ func FailOver(tb TB, master, other, node *Server) {
 	}, "the replica knows the cluster")
 	node.Do("CLUSTER", "FAILOVER", "TAKEOVER")
 	Eventually(tb, func() bool { return master.Info("role") == "slave" }, "the master is demoted")
+	awaitBus(tb, node, master)
+	awaitBus(tb, node, other)
+}
+
+// awaitBus waits until messages that are published on one node reach another. A repeated MEET
+// replaces their connection, which loses messages, so no handshake may be left.
+func awaitBus(tb TB, from, to *Server) {
+	tb.Helper()
+	Eventually(tb, func() bool {
+		return !strings.Contains(fmt.Sprint(from.Do("CLUSTER", "NODES")), "handshake")
+	}, "the handshakes have ended")
+	const channel = "redistest:bus"
+	sub := to.Admin.Subscribe(context.Background(), channel)
+	defer sub.Close()
+	messages := sub.Channel()
+	Eventually(tb, func() bool {
+		from.Do("PUBLISH", channel, "")
+		return len(messages) > 0
+	}, "the nodes forward messages")
 }
 
 // BeginMigration starts migrating key's slot, without moving any keys.
