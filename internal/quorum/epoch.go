@@ -2,8 +2,10 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -197,42 +199,23 @@ func (q *Quorum) writeEpochs(
 	}
 	isNew := q.isNewQuorum(replies)
 	read := slices.Clone(replies) // the writes use it while replies changes
-	written := make(chan epochReply, len(targets))
-	started := 0
+	var writes sync.WaitGroup
 	for _, s := range targets {
 		if read[s.index].err != nil {
 			continue
 		}
-		started++
-		replies[s.index].err = errReplyTimeout
-		go func() {
-			info, err := q.writeEpoch(ctx, s, read, isNew, ttl)
-			written <- epochReply{server: s, info: info, err: err}
-		}()
-	}
-	q.awaitWrites(written, started, replies)
-}
-
-// awaitWrites caches the results of n writes, and stores them in replies. Any server may have
-// frozen since the read, so it waits at most maxReplyTimeout. Later writes go on, and the next sync
-// finds them.
-func (q *Quorum) awaitWrites(written <-chan epochReply, n int, replies []epochReply) {
-	end := time.After(maxReplyTimeout)
-	for range n {
-		select {
-		case f := <-written:
-			if f.err == nil {
-				f.err = q.cacheEpoch(f.server, f.info)
+		writes.Go(func() {
+			r := &replies[s.index]
+			if r.info, r.err = q.writeEpoch(ctx, s, read, isNew, ttl); r.err == nil {
+				r.err = q.cacheEpoch(s, r.info)
 			}
-			replies[f.server.index] = f
-		case <-end:
-			return
-		}
+		})
 	}
+	writes.Wait()
 }
 
 // writeEpoch tries to give s a current epoch that covers ttl, unless it has one. It returns
-// the last reply of s.
+// the last reply of s. Each request has a timeout, because s may have frozen since the read.
 func (q *Quorum) writeEpoch(
 	ctx context.Context, s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (info protocol.ServerInfo, err error) {
@@ -253,7 +236,13 @@ func (q *Quorum) writeEpoch(
 			}
 		}
 		epoch.TTL = max(epoch.TTL, ttl)
-		if info, err = s.epochLock.WriteEpoch(ctx, s.subscriber.Name(), info, epoch); err != nil {
+		limited, cancel := context.WithTimeout(ctx, maxReplyTimeout)
+		info, err = s.epochLock.WriteEpoch(limited, s.subscriber.Name(), info, epoch)
+		cancel()
+		if errors.Is(err, context.DeadlineExceeded) { // the caller must not mistake it for its own
+			err = errReplyTimeout
+		}
+		if err != nil {
 			return info, err
 		}
 	}

@@ -48,12 +48,12 @@ func TestNoReplyError(t *testing.T) {
 	}
 }
 
-// Unreachable names the servers that have failed or stopped responding.
-func TestUnreachable(t *testing.T) {
+// WhyNoReply names the servers that have failed or stopped responding.
+func TestWhyNoReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newVoters(t, 3)
 		l := &Lock{quorum: q}
-		if err := l.Unreachable(); err != nil {
+		if err := l.WhyNoReply(); err != nil {
 			t.Errorf("error before any request: %v", err)
 		}
 		q.servers[0].health.begin(time.Now())(errBroken)
@@ -64,7 +64,7 @@ func TestUnreachable(t *testing.T) {
 		q.servers[2].health.begin(time.Now())(nil) // it replies to another request
 		const want = "2 of 3 servers are not responding: server 1 (127.0.0.1:1): " +
 			"the connection broke; server 2 (127.0.0.1:1): it is not responding"
-		if err := l.Unreachable(); err == nil || err.Error() != want {
+		if err := l.WhyNoReply(); err == nil || err.Error() != want {
 			t.Errorf("the error is %v, want %s", err, want)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -115,6 +117,32 @@ func TestServerFreezesDuringAFirstLock(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Replacing a lost epoch takes two round trips. The process learns the result even if they take
+// over a second together, so the server can stand in for one that fails later.
+func TestDistantServerVotesAfterItsQuarantine(t *testing.T) {
+	const trip = 700 * ms
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.setRTT(trip, trip, trip-10*ms)
+		m := p.guardedMutex()
+		warmUp(t, m)
+		time.Sleep(5 * time.Second)
+		s[2].Do("FLUSHALL")
+		for n := 0; !strings.Contains(s[2].Get(protocol.EpochKey), " "); n++ {
+			if n == 10 {
+				t.Fatal("the server gets no new epoch")
+			}
+			locktest.LockOnce(t, m)
+			time.Sleep(5 * time.Second)
+		}
+		time.Sleep(3 * ttl)
+		p.links[0].Freeze()
+		takes(t, trip, "Lock", m.LockContext)
+		m.Unlock()
+		time.Sleep(time.Minute)
+	})
 }
 
 // A process's first lock waits for each frozen server. WithMaxWait(0) leaves time for that, also
