@@ -112,7 +112,7 @@ func (o *fakeOwner) DemandLocked() Demand {
 	return d
 }
 
-func (o *fakeOwner) OnOutcomeLocked(_ context.Context, outcome Outcome) {
+func (o *fakeOwner) OnOutcomeLocked(outcome Outcome) {
 	o.outcomes = append(o.outcomes, outcome)
 }
 

@@ -1,7 +1,6 @@
 package claim
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -10,8 +9,8 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// finish handles the result of the exchange, which had ctx.
-func (c *Claim) finish(ctx context.Context, r *result) {
+// finish handles the result of the exchange.
+func (c *Claim) finish(r *result) {
 	if c.queues() {
 		c.cfg.Group.outage.end()
 	}
@@ -28,7 +27,7 @@ func (c *Claim) finish(ctx context.Context, r *result) {
 			c.releaseLocked()
 			return
 		}
-		err := c.reportLocked(ctx, r)
+		err := c.reportLocked(r)
 		if !c.waitsLocked() {
 			return
 		}
@@ -58,13 +57,13 @@ func (c *Claim) recordLocked(r *result) {
 }
 
 // reportLocked gives the owner the outcome of the request. It returns the error if that has failed.
-func (c *Claim) reportLocked(ctx context.Context, r *result) error {
+func (c *Claim) reportLocked(r *result) error {
 	err := r.err
 	switch {
 	case err != nil:
 	case !r.reply.Granted:
 		c.position = r.reply.Position
-		c.owner.OnOutcomeLocked(ctx, Outcome{
+		c.owner.OnOutcomeLocked(Outcome{
 			Kind: Refused, Refusal: c.refusalLocked(&r.reply), Err: r.orphanErr,
 		})
 	case r.reply.NotDurable != nil:
@@ -76,7 +75,7 @@ func (c *Claim) reportLocked(ctx context.Context, r *result) error {
 		err = c.grantLocked(r.reply.Token, r.reply.Floor, uncontended)
 	}
 	if err != nil {
-		c.owner.OnOutcomeLocked(ctx, Outcome{Kind: Failed, Err: err})
+		c.owner.OnOutcomeLocked(Outcome{Kind: Failed, Err: err})
 	}
 	return err
 }
@@ -96,7 +95,7 @@ func (c *Claim) grantLocked(token, floor int64, uncontended bool) error {
 	}
 	g.First, g.Last = c.tokenRange(token, floor)
 	g.Recallable = g.Subscribed && c.retains
-	c.owner.OnOutcomeLocked(context.Background(), Outcome{Kind: Granted, Grant: g})
+	c.owner.OnOutcomeLocked(Outcome{Kind: Granted, Grant: g})
 	return nil
 }
 
@@ -119,7 +118,7 @@ func (c *Claim) CollectRefusalLocked() {
 func (c *Claim) reportInterimLocked(reply *protocol.AcquireReply) {
 	if !c.over {
 		o := Outcome{Kind: Interim, Refusal: c.refusalLocked(reply)}
-		c.owner.OnOutcomeLocked(context.Background(), o)
+		c.owner.OnOutcomeLocked(o)
 	}
 }
 

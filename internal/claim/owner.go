@@ -1,7 +1,6 @@
 package claim
 
 import (
-	"context"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/busy"
@@ -21,9 +20,9 @@ type Owner interface {
 	// ballot, with the number of earlier ones. Any later refusal is newer than this call.
 	BeforeRequestLocked(ballots int)
 
-	// OnOutcomeLocked handles the outcome of a request, which had ctx. After a refusal or a failure,
-	// the owner may send again at once, or withdraw. Otherwise a claim that has queued keeps waiting.
-	OnOutcomeLocked(ctx context.Context, o Outcome)
+	// OnOutcomeLocked handles the outcome of a request. After a refusal or a failure, the owner may
+	// send again at once, or withdraw. Otherwise a claim that has queued keeps waiting.
+	OnOutcomeLocked(o Outcome)
 
 	// AfterRequest is called when a request has ended. retried is its error if the claim will try
 	// again, and nil if there is nothing to log.

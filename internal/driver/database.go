@@ -69,7 +69,9 @@ type location struct{ db, eviction string }
 
 // locate asks a pooled connection, with the keys of s, which saves a dial. Only a new one can
 // confirm a database that is not the expected one.
-func (a *adapter) locate(ctx context.Context, t *Trip, s *Script, n naming) (l location, err error) {
+func (a *adapter) locate(
+	ctx context.Context, t *Trip, s *Script, n naming,
+) (l location, err error) {
 	locate := Script{
 		Body: LocateSource, BySource: true, MayRetry: s.MayRetry,
 		Keys: s.Keys[:min(len(s.Keys), 2)],

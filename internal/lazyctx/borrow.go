@@ -37,9 +37,7 @@ func (l *Loan) Return() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.done != nil {
-		l.canceler = l.lender.Value(cancelerKey)
-	}
+	l.canceler = l.lender.Value(cancelerKey)
 	l.lender = nil
 }
 

@@ -72,24 +72,20 @@ func noReplyError(ctx context.Context, b backend, op string, since time.Time) er
 	return b.WrapContextError(ctx, op, withReason(err, b))
 }
 
-// withReason adds to err, which says that b has not replied, why b is unreachable, if it is.
+// withReason adds to err, which says that b has not replied, the likely cause, if one is known.
 func withReason(err error, b backend) error {
-	if why := b.Unreachable(); why != nil {
+	if why := b.WhyNoReply(); why != nil {
 		return fmt.Errorf("%w: %w", err, why)
 	}
 	return err
 }
 
-// explainSilence returns the best known cause of err, if that only says that a request has had no
-// reply. While replicas are missing, replies are so slow that many requests are not even sent.
+// explainSilence is withReason for an error that says only that a request has had no reply.
 func (c caller) explainSilence(err error) error {
-	if !errors.Is(err, claim.ErrNoReply) && !errors.Is(err, send.ErrBehind) {
-		return err
+	if errors.Is(err, claim.ErrNoReply) || errors.Is(err, send.ErrBehind) {
+		return withReason(err, c.backend)
 	}
-	if missing := c.backend.MissingReplicas(); missing != nil {
-		return missing
-	}
-	return withReason(err, c.backend)
+	return err
 }
 
 // callError returns the error for a call that failed, or whose context is done.

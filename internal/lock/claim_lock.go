@@ -1,7 +1,6 @@
 package lock
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -15,8 +14,8 @@ import (
 // need, and turns its outcomes into events of the state machine. If the first waiter gives up, the
 // next one inherits the claim.
 
-// requestLocked sends the next request with the values of ctx, or prepares it for l.sender.
-func (l *Lock) requestLocked(ctx context.Context) {
+// requestLocked sends the next request, or prepares it for l.sender.
+func (l *Lock) requestLocked() {
 	if l.claim == nil {
 		l.retains = l.shouldRetainLocked()
 		l.claim = claim.New(&l.cfg.claim, l.backend, l.releaser(), l, &l.mu)
@@ -24,7 +23,7 @@ func (l *Lock) requestLocked(ctx context.Context) {
 	if l.sender != nil {
 		l.claim.PrepareLocked()
 	} else {
-		l.claim.SendLocked(ctx)
+		l.claim.SendLocked(l.valuesLocked())
 	}
 }
 
@@ -61,7 +60,7 @@ func (l *Lock) BeforeRequestLocked(ballots int) {
 }
 
 // OnOutcomeLocked implements [claim.Owner].
-func (l *Lock) OnOutcomeLocked(ctx context.Context, o claim.Outcome) {
+func (l *Lock) OnOutcomeLocked(o claim.Outcome) {
 	var space [4]action
 	do := space[:0]
 	switch o.Kind {
@@ -79,7 +78,7 @@ func (l *Lock) OnOutcomeLocked(ctx context.Context, o claim.Outcome) {
 		do = l.onRefusedLocked(&o, do)
 	case claim.Failed:
 		if l.failedForOthersLocked(o.Err) {
-			l.claim.SendLocked(ctx)
+			l.claim.SendLocked(l.valuesLocked())
 			l.endSendingLocked(l.sender)
 			return
 		}
@@ -87,7 +86,7 @@ func (l *Lock) OnOutcomeLocked(ctx context.Context, o claim.Outcome) {
 	}
 	sender := l.sender
 	l.sender = nil // it sends no further request
-	l.performLocked(context.Background(), do)
+	l.performLocked(do)
 	l.endSendingLocked(sender)
 }
 

@@ -45,7 +45,7 @@ func (p *permit) DemandLocked() claim.Demand {
 func (p *permit) BeforeRequestLocked(int) { p.last.awaitReply() }
 
 // OnOutcomeLocked implements [claim.Owner].
-func (p *permit) OnOutcomeLocked(ctx context.Context, o claim.Outcome) {
+func (p *permit) OnOutcomeLocked(o claim.Outcome) {
 	g := p.gate
 	switch o.Kind {
 	case claim.Interim:
@@ -63,7 +63,7 @@ func (p *permit) OnOutcomeLocked(ctx context.Context, o claim.Outcome) {
 	case claim.Failed:
 		switch {
 		case p.state != ending && errors.Is(o.Err, claim.ErrCutShort):
-			p.claim.SendLocked(ctx)
+			p.claim.SendLocked(context.Background())
 		case p.last.record(g.cfg.clock.Now(), o.Err):
 			p.onPermanentErrorLocked()
 		default:

@@ -35,9 +35,9 @@ func (l *Lock) beforeReleaseLocked(g *grant) {
 }
 
 // releaseInBackground releases g if no call waits for the result.
-func (l *Lock) releaseInBackground(ctx context.Context, g *grant) {
+func (l *Lock) releaseInBackground(g *grant) {
 	r := release{grant: g, timeout: unlockTimeout}
-	err := r.run(ctx)
+	err := r.run(context.Background())
 	if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
 		g.reporter().cleanupFailed("background", err)
 	}

@@ -1,8 +1,6 @@
 package lock
 
 import (
-	"context"
-
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/lease"
 )
@@ -21,7 +19,7 @@ func (p *permit) startGrantLocked(granted *claim.Grant, w *waiter) (r result) {
 	defer l.mu.Unlock()
 	p.grant = l.newGrantLocked(granted, g.mode, w)
 	if w == nil {
-		l.performLocked(context.Background(), l.state.onGranted(p.grant, nil))
+		l.performLocked(l.state.onGranted(p.grant, nil))
 		return r
 	}
 	l.state.onAdopted(p.grant)

@@ -235,8 +235,7 @@ func (l *Lock) yieldIdle(ctx context.Context) (r release) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if do := l.releaseIdleLocked(nil); len(do) > 0 {
-		do = l.applyLocked(context.Background(), do)
-		r = release{grant: do[0].grant, timeout: l.cfg.releaseTimeout(ctx)}
+		r = release{grant: l.applyLocked(do)[0].grant, timeout: l.cfg.releaseTimeout(ctx)}
 	}
 	return r
 }

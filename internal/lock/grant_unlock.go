@@ -165,14 +165,14 @@ func (l *Lock) endHold(
 	}
 	g := l.grantToUnlockLocked(h, mode)
 	if g == nil {
-		return ended, l.applyLocked(context.Background(), do)
+		return ended, l.applyLocked(do)
 	}
 	ended = g.hold.takeEndedLocked()
 	if g != l.state.grant && !g.detached {
 		ended.err = l.backend.WrapError(opNames[mode].unlock, g.lease.Err())
 	}
 	keep := ended.err == nil && g.holders == 1 && l.keepGrantLocked(g, now)
-	do = l.applyLocked(context.Background(), l.state.onUnlock(g, !keep, do))
+	do = l.applyLocked(l.state.onUnlock(g, !keep, do))
 	ended.retained = keep && g.holders == 0
 	return ended, do
 }

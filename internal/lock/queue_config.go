@@ -96,8 +96,7 @@ const jitterDivisor = 12
 type backend interface {
 	claim.Backend
 	cleanup.Backend
-	Unreachable() error
-	MissingReplicas() error
+	WhyNoReply() error
 	HasFailed(d time.Duration) bool
 	ClientServed() bool
 	RenewAsync(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))

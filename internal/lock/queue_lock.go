@@ -122,7 +122,7 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions, sc
 		now = l.now()
 	}
 	if do := l.checkGrantAgeLocked(now, nil); len(do) > 0 {
-		l.performLocked(context.Background(), do)
+		l.performLocked(do)
 	}
 	if l.state.tryAddHolder(mode) {
 		return l.addHolderLocked(l.state.grant, opts, scope)
@@ -184,7 +184,7 @@ func (l *Lock) join(w *waiter) {
 	if slices.ContainsFunc(do, action.isRequest) && l.maySendLocked(w) {
 		l.sender = w
 	}
-	l.performLocked(w.ctx, do)
+	l.performLocked(do)
 	l.updateClaimLocked()
 	if l.sender == w {
 		w.sends = l.claim
@@ -243,7 +243,7 @@ func (l *Lock) dequeue(w *waiter, why reason) (served bool) {
 		if l.claim != nil && !l.claim.IsStaleLocked() && !l.state.inherits(before) {
 			awaitWithdrawal = l.claim.LeaveLocked(why == canceled, l.last.err)
 		}
-		l.performLocked(w.ctx, l.abandonStaleLocked(do))
+		l.performLocked(l.abandonStaleLocked(do))
 		l.updateClaimLocked()
 	})
 	if awaitWithdrawal != nil {
@@ -266,7 +266,7 @@ func (l *Lock) dispatch(event func(do []action) []action) {
 	var do []action
 	var recalled *grant
 	l.locked(func() {
-		do = l.applyLocked(context.Background(), event(nil))
+		do = l.applyLocked(event(nil))
 		recalled, l.recalled = l.recalled, nil
 	})
 	if recalled != nil {
@@ -285,13 +285,21 @@ func (l *Lock) afterEvent() {
 }
 
 // performLocked performs all the actions, in the background if they wait for Redis.
-func (l *Lock) performLocked(ctx context.Context, do []action) {
-	l.start(ctx, l.applyLocked(ctx, do))
+func (l *Lock) performLocked(do []action) {
+	l.start(l.valuesLocked(), l.applyLocked(do))
 }
 
-// applyLocked performs the actions that serve waiters or concern the claim, whose request gets the
-// values of ctx. It returns those that wait for Redis, for the caller to start or perform.
-func (l *Lock) applyLocked(ctx context.Context, do []action) (remote []action) {
+// valuesLocked returns the context whose values a request gets: that of the first waiter.
+func (l *Lock) valuesLocked() context.Context {
+	if w := l.state.waiters.first; w != nil {
+		return w.ctx
+	}
+	return context.Background()
+}
+
+// applyLocked performs the actions that serve waiters or concern the claim. It returns those that
+// wait for Redis, for the caller to start or perform.
+func (l *Lock) applyLocked(do []action) (remote []action) {
 	if l.writerSeen.Load() && !l.state.hasWriter() {
 		l.writerSeen.Store(false)
 	}
@@ -308,7 +316,7 @@ func (l *Lock) applyLocked(ctx context.Context, do []action) (remote []action) {
 			l.explainFailureLocked(a.waiter)
 			a.waiter.serve()
 		case doRequest:
-			l.requestLocked(ctx)
+			l.requestLocked()
 		case doWithdraw:
 			l.claim.WithdrawLocked(l.last.err)
 			l.claim = nil
@@ -342,14 +350,13 @@ func stopTimer(t clockwork.Timer) {
 // start performs each action that applyLocked has returned on a goroutine of its own.
 func (l *Lock) start(ctx context.Context, do []action) {
 	for _, a := range do {
-		ctx := context.WithoutCancel(ctx)
 		done := l.cfg.group.track()
 		go func() {
 			defer done()
 			if a.kind == doCheck {
-				a.grant.checkForWaiters(ctx)
+				a.grant.checkForWaiters(context.WithoutCancel(ctx))
 			} else {
-				l.releaseInBackground(ctx, a.grant)
+				l.releaseInBackground(a.grant)
 			}
 		}()
 	}

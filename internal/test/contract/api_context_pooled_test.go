@@ -54,7 +54,9 @@ func tracing(client *redis.Client, traced *atomic.Int64) *redis.Client {
 }
 
 // wantContextLeftAlone makes call while Redis is slow, so that its requests outlive it.
-func wantContextLeftAlone(t *testing.T, s *redistest.Server, traced *atomic.Int64, call contextCall) {
+func wantContextLeftAlone(
+	t *testing.T, s *redistest.Server, traced *atomic.Int64, call contextCall,
+) {
 	t.Helper()
 	before := traced.Load()
 	ctx := context.WithValue(deadlineIn(t, 100*time.Millisecond), traceKey{}, "trace")

@@ -58,7 +58,8 @@ func TestMethodWithMaxWaitReplacesRetry(t *testing.T) {
 			wantOnly(t, returnsAfter(t.Context(), t, limit, call), warlock.ErrNotAcquired)
 		}
 		wantOnly(t, returnsAfter(t.Context(), t, 2*pause, m.LockContext), warlock.ErrNotAcquired)
-		mustMatch(t, returnsAfter(t.Context(), t, 0, tryLockErr(m.WithMaxWait(limit).TryLockContext)), nil)
+		try := tryLockErr(m.WithMaxWait(limit).TryLockContext)
+		mustMatch(t, returnsAfter(t.Context(), t, 0, try), nil)
 	})
 }
 
