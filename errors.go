@@ -25,8 +25,9 @@ var (
 	// so test for ErrUnavailable first.
 	ErrUnavailable = lock.ErrUnavailable
 
-	// ErrNotDurable means that too few replicas acknowledged the lock in time (see
-	// [WithReplicas]), so it is not held. A retry may succeed.
+	// ErrNotDurable means that too few replicas acknowledged a lock or its extension
+	// in time (see [WithReplicas]), so the call has failed. A retry may succeed. A call
+	// that has timed out meanwhile also matches [ErrUnavailable].
 	ErrNotDurable = lock.ErrNotDurable
 
 	// ErrBadKey means that a key is empty, is longer than 128 KiB, or is the name of

@@ -289,7 +289,7 @@ func (l *Lock) performLocked(do []action) {
 	l.start(l.valuesLocked(), l.applyLocked(do))
 }
 
-// valuesLocked returns the context whose values a request gets: that of the first waiter.
+// valuesLocked returns the context whose values go with the requests that l starts.
 func (l *Lock) valuesLocked() context.Context {
 	if w := l.state.waiters.first; w != nil {
 		return w.ctx
