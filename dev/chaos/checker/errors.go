@@ -40,7 +40,9 @@ func (h *History) hurried(o *Op) bool {
 	if h.isCold(o) { // it learns its database
 		enough += h.roundTrips(1)
 	}
-	if h.ReplicaLag > 0 && h.isCold(o) { // it dials to learn its prefix, and again for a pipeline
+	// With replicas, it dials to learn its prefix, and again for a pipeline. On a quorum, first
+	// calls share one connection to read the epochs, and then all but one dial for their ballots.
+	if (h.ReplicaLag > 0 || h.Servers > 0) && h.isCold(o) {
 		enough += h.DialTime
 	}
 	return o.Patience > 0 && o.Patience < maxHandOff+h.DialTime+enough

@@ -118,6 +118,8 @@ const crashSlack = 200 * time.Millisecond
 // unlock on a server that the next waiter needs. The lock expires there a TTL
 // later, and the waiter polls again.
 //
+// Two faults of a quorum's servers can use up the half TTL: see missedBesideSlowServer.
+//
 // A call that begins before a quorum's first grant waits for all servers, to read their
 // epochs and to write them. Another process may be granted a lock meanwhile.
 //
@@ -130,38 +132,61 @@ func checkIdle(h *History) []Violation {
 		for _, g := range h.gaps(key) {
 			begin, end := g.from-h.aftermath(), g.op.Granted
 			idle := end.Since(h.writableFrom(g.from, end))
-			limit := h.TTL / 2
-			if h.zeroLatency() && !g.afterMinHold && h.notifiedBetween(g.from, end) {
-				limit = maxHandOff
-			}
-			if h.exemptAnywhere(HitsMinorities, begin, end) {
-				limit = h.TTL + h.TTL/2
-			}
-			if h.bootstrapping(g.op.Called) {
-				limit += max(0, h.bootstrapEnd(g.op).Since(g.from))
-			}
-			if h.exemptAnywhere(StopsProcess, begin, end) {
-				limit = max(limit, h.TTL+crashSlack)
-				if g.leased > 0 {
-					limit += h.TTL
-				}
-				limit = max(limit, time.Duration(h.stops(begin, end))*h.TTL+crashSlack)
-			}
-			if g.leased > 0 { // an extended lease can outlast the TTL
-				limit = max(limit, g.leased+crashSlack)
-			}
 			exempted := h.exemptAnywhere(DelaysMessages|MayLoseData, begin, end) ||
 				h.exempt(g.op.Slot, StopsProcess, g.from, end)
 			if h.Servers > 0 { // count all time except faults and their aftermath
 				idle = min(idle, end.Since(h.blockedUntil(g.op.Slot, begin, end)))
 				exempted = false
 			}
-			if idle > limit && !exempted {
+			if limit := h.idleLimit(g); idle > limit && !exempted {
 				f.Add(key, "no op held the lock for %v, more than %v, before %s", idle, limit, g.op)
 			}
 		}
 	}
 	return f.Violations
+}
+
+// idleLimit returns how long g may last. checkIdle has the reasons.
+func (h *History) idleLimit(g gap) time.Duration {
+	begin, end := g.from-h.aftermath(), g.op.Granted
+	limit := h.TTL / 2
+	switch {
+	case h.exemptAnywhere(HitsMinorities, begin, end):
+		limit = h.TTL + h.TTL/2
+	case h.missedBesideSlowServer(g):
+		limit += maxHandOff + h.roundTrips(missedHandOffTrips)
+	case h.zeroLatency() && !g.afterMinHold && h.notifiedBetween(g.from, end):
+		limit = maxHandOff
+	}
+	if h.bootstrapping(g.op.Called) {
+		limit += max(0, h.bootstrapEnd(g.op).Since(g.from))
+	}
+	if h.exemptAnywhere(StopsProcess, begin, end) {
+		limit = max(limit, h.TTL+crashSlack)
+		if g.leased > 0 {
+			limit += h.TTL
+		}
+		limit = max(limit, time.Duration(h.stops(begin, end))*h.TTL+crashSlack)
+	}
+	if g.leased > 0 { // an extended lease can outlast the TTL
+		limit = max(limit, g.leased+crashSlack)
+	}
+	return limit
+}
+
+// missedHandOffTrips counts the round trips of such a gap: the release and its notification, the
+// return of the waiter's vote, its next ballot, and the extension to a minimum hold.
+const missedHandOffTrips = 4
+
+// missedBesideSlowServer reports whether the waiter of g missed a hand-off by one server of a
+// quorum, while a minority was faulty. It may then wait a sixth of the TTL for a slow vote, and
+// poll a third later. docs/design.md states that under "Edge cases".
+func (h *History) missedBesideSlowServer(g gap) bool {
+	missed := func(m MissedHandOff) bool {
+		return m.ID == g.op.ID && g.from <= m.At && m.At <= g.op.Granted
+	}
+	return slices.ContainsFunc(h.MissedHandOffs, missed) &&
+		h.exempt(g.op.Slot, HitsMinority, g.from, g.op.Granted)
 }
 
 // bootstrapWait is how long the first calls on a quorum wait for an unresponsive

@@ -3,6 +3,7 @@ package checker
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 // votes turns the history into one of a quorum of three, by copying each request
@@ -200,5 +201,28 @@ func TestLostMajority(t *testing.T) {
 		"the loss comes later":       {loses("0:0", 550, 450), []string{"early end", "model"}},
 		"a majority is left":         {repaired(100), []string{"early end", "model"}},
 		"another lease is lost":      {loses("1:1", 350, 450), []string{"early end", "model"}},
+	})
+}
+
+// A lock may lie idle for the round trips beyond half a TTL, but only after both faults.
+func TestMissedHandOffBesideSlowServer(t *testing.T) {
+	// The lock is free from 50 ms. A round trip takes 2 ms.
+	idleUntil := func(granted, missedAt, slowUntil int) func(*builder) {
+		return func(h *builder) {
+			h.LinkDelay = time.Millisecond
+			h.holds(0, 0, 1, 50, 10)
+			o := h.holds(1, 5, granted, 610, 20)
+			h.request(o, Acquire, 300, No)
+			h.fault(HitsMinority, 1, AllKeys, 40, slowUntil)
+			h.MissedHandOffs = []MissedHandOff{{ID: o.ID, Server: 2, At: at(missedAt)}}
+			h.votes()
+		}
+	}
+	idle := []string{"idle"}
+	runCases(t, map[string]testCase{
+		"both faults":              {idleUntil(568, 51, 900), nil},
+		"for longer":               {idleUntil(569, 51, 900), idle},
+		"no server is slow":        {idleUntil(551, 51, 45), idle},
+		"an earlier one is missed": {idleUntil(551, 45, 900), idle},
 	})
 }

@@ -10,10 +10,17 @@ import (
 )
 
 // From seed FirstRecovery on, ordinary clients send a stream of calls to servers of finite speed.
-// Each run has one Disturbance, whose effects must end within recoveryTime.
+// Each run has one Disturbance, whose effects must end within its recoveryTime.
 const FirstRecovery = 30_000_000_000
 
-const recoveryTime = 3 * time.Second
+// These are the limits that docs/guarantees.md states, the second under "Overload".
+const (
+	usualRecovery = 3 * time.Second
+	busyRecovery  = 5 * time.Second // if the usual load is at least busyPercent of the capacity
+	busyPercent   = 70
+)
+
+const scriptsPerLock = 2
 
 // A Disturbance is a few bad seconds for all processes and servers, and the load that meets them.
 type Disturbance struct {
@@ -68,7 +75,7 @@ func drawDisturbance(r *rand.Rand, calls []string) *Disturbance {
 		ScriptTime: between(r, 2*ms, 8*ms), Timeout: pick(r, 500*ms, 1000*ms, 1000*ms, 2000*ms),
 	}
 	percentBusy := pick[time.Duration](r, 50, 60, 70)
-	d.Interval = 2 * d.ScriptTime * 100 / percentBusy // a lock takes two scripts
+	d.Interval = scriptsPerLock * d.ScriptTime * 100 / percentBusy
 	if d.Cause == PacketLoss {
 		d.For = between(r, 500*ms, 6000*ms)
 		d.Interval = between(r, 50*ms, 1000*ms)
@@ -78,6 +85,14 @@ func drawDisturbance(r *rand.Rand, calls []string) *Disturbance {
 }
 
 func (d *Disturbance) end() time.Duration { return d.At + d.For }
+
+// recoveryTime returns how long the effects of d may outlast it.
+func (d *Disturbance) recoveryTime() time.Duration {
+	if load := scriptsPerLock * d.ScriptTime * 100 / d.Interval; load >= busyPercent {
+		return busyRecovery
+	}
+	return usualRecovery
+}
 
 // disturbedBy reports whether c is in effect at time t.
 func (w *world) disturbedBy(c Cause, t time.Time) bool {
@@ -147,7 +162,7 @@ func (w *world) checkRecovery(h *checker.History) []checker.Violation {
 	var unserved, lost []string
 	if len(s.failures) > s.checked/100 {
 		unserved = append(unserved, fmt.Sprintf("%d of %d calls failed, begun %v to %v after a %s: %v",
-			len(s.failures), s.checked, recoveryTime, s.latest.Round(time.Millisecond), s.Cause,
+			len(s.failures), s.checked, s.recoveryTime(), s.latest.Round(time.Millisecond), s.Cause,
 			s.failures[0]))
 	}
 	for _, o := range h.Ops {

@@ -32,10 +32,13 @@ var (
 	streamCalls = slices.Concat(quorumCalls, []string{"Keyed.RDo", "Semaphore.Do", "Do", "TryDo"})
 )
 
+// checkedTime is how long the stream goes on after recoveryTime.
+const checkedTime = 3 * time.Second
+
 // run starts p's share of the calls.
 func (s *stream) run(p *process) {
 	r := s.newRand(uint64(p.number), 41)
-	for n := 0; time.Since(s.began) < s.end()+2*recoveryTime; n++ {
+	for n := 0; time.Since(s.began) < s.end()+s.recoveryTime()+checkedTime; n++ {
 		mean := s.Interval * time.Duration(s.plan.Processes)
 		if s.disturbedBy(Spike, time.Now()) {
 			mean /= 3
@@ -66,7 +69,7 @@ func (s *stream) runCall(p *process, call, id string) {
 	if !served {
 		s.expectFreeLocked(prefix + id)
 	}
-	if called >= s.end()+recoveryTime {
+	if called >= s.end()+s.recoveryTime() {
 		s.checked++
 		if !served {
 			s.failures = append(s.failures, cmp.Or(err, warlock.ErrNotAcquired))
@@ -128,7 +131,7 @@ func (s *stream) expectFreeLocked(key string) {
 	if s.Cause != PacketLoss {
 		return
 	}
-	s.due[key] = later(s.began.Add(s.end()), time.Now()).Add(recoveryTime)
+	s.due[key] = later(s.began.Add(s.end()), time.Now()).Add(s.recoveryTime())
 	s.scheduler.at(s.due[key], func() { s.checkFree(key) })
 }
 

@@ -97,4 +97,7 @@ var checkerLimits = []uint64{
 	3112815819,  // a waiter misses one server's hand-off, on a subscription that died unnoticed
 	3094129517,  // a first request on a new quorum times out while it waits for a frozen server
 	11543902784, // a late request re-creates an expired lease, and then a late Extend succeeds
+	21851938320, // a second call on a new quorum waits for the epochs, and then dials
+	2840279583,  // a waiter misses one server's hand-off, while another server is slow
+	30948521022, // a spike meets a server whose usual load is 70 %
 }
