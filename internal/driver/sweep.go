@@ -121,11 +121,17 @@ func (k keepHealthy) ReportResult(err error) {
 // closed. It is the rule of send/sweep.go for commands that are no scripts. server may be nil.
 func (a *adapter) pastClosed(server Server, send func() error) error {
 	err := send()
-	if server != nil && isDisconnect(err) {
-		if err = send(); isDisconnect(err) {
-			a.Sweep(Probe{Server: server, Symptom: ClosedMain}, 0, func(int) {})
-			err = send()
+	if server == nil || !isDisconnect(err) {
+		return err
+	}
+	if err = send(); !isDisconnect(err) {
+		return err
+	}
+	a.Sweep(Probe{Server: server, Symptom: ClosedMain}, 0, func(int) {})
+	// On a busy machine, some probes may still be to come. Each failure uses up such a connection.
+	for missed := server.Pools().of(MainPool).Idle; ; missed-- {
+		if err = send(); missed <= 0 || !isDisconnect(err) {
+			return err
 		}
 	}
-	return err
 }
