@@ -81,22 +81,48 @@ func TestTable(t *testing.T) {
 	contains(t, scripted(t, timeTaken, 100).format("x"), "| a<b | 0.05 µs | 0.50 (0.50–0.50) |")
 }
 
+// The summary has the best of the other locks, even if warlock or the bare setup does better.
+func TestSummary(t *testing.T) {
+	summarize := func(m metric, peers map[string]float64) string {
+		c := contest{metric: m}
+		add := func(name string, score float64) {
+			c.series = append(c.series, &series{name: name, scores: []float64{score}})
+		}
+		add("warlock", 100)
+		add("control", 100)
+		add(keyedPeer.name, 1000)
+		add(noLock.name, 1)
+		add(bareSet.name, 1000)
+		for name, score := range peers {
+			add(name, score)
+		}
+		return c.result().summarize(benchCase{name: "x", what: "y"})
+	}
+	peers := map[string]float64{"low": 50, "middle": 100, "high": 200}
+	contains(t, summarize(perSecond, peers), "| x | y | 100/s | high | 200/s | 0.50 (0.50–0.50) |")
+	contains(t, summarize(timeTaken, peers), "| 0.1 µs | low | 0.05 µs | 0.50 (0.50–0.50) |")
+	contains(t, summarize(perSecond, nil), "| x | y | 100/s | none | | |")
+}
+
 func TestPublish(t *testing.T) {
 	page := must(os.ReadFile("README.md"))
 	t.Chdir(t.TempDir())
 	contains(t, os.WriteFile("README.md", page, 0o666), "<nil>")
 	read := func(name string) string { return string(must(os.ReadFile(name))) }
-	contains(t, publish("free", scripted(t, perSecond, 106)), "control is off")
+	contains(t, publish(benchCase{name: "free"}, scripted(t, perSecond, 106)), "control is off")
 	contains(t, publishSetup("Another machine", 1), "another setup")
 	contains(t, read("README.md") == string(page), "true")
 
 	contains(t, []error{publishSetup("A PING 1", len(cases)), publishSetup("A PING 2", 1)},
 		"[<nil> <nil>]")
 	for _, name := range []string{"permits", chartCase, "permit", chartCase} {
-		contains(t, publish(name, scripted(t, perSecond, 100)), "<nil>")
+		contains(t, publish(benchCase{name: name, what: "-"}, scripted(t, perSecond, 100)), "<nil>")
 	}
-	rows := regexp.MustCompile(`\| \w+ +\| warlock +\|`).FindAllString(read("README.md"), -1)
+	summary, results, _ := strings.Cut(read("README.md"), "<!-- results -->")
+	rows := regexp.MustCompile(`\| \w+ +\| warlock +\|`).FindAllString(results, -1)
 	contains(t, rows, "[| work | warlock | | permit | warlock | | permits | warlock |]")
+	contains(t, summary, "--- | | work | - | 100/s | a<b | 50/s | 2.00 (2.00–2.00) | | permit",
+		"| permits | - | 100/s | a<b | 50/s | 2.00 (2.00–2.00) | <!-- /summary -->")
 	var svg struct {
 		Desc string `xml:"desc"`
 	}

@@ -13,6 +13,7 @@ import (
 
 type benchCase struct {
 	name    string
+	what    string // for the summary
 	measure measureFunc
 }
 
@@ -52,49 +53,58 @@ var (
 
 // The cases without rounds come first, so that the others can share the time that is left.
 var cases = []benchCase{
-	{"memory", measureMemory},
-	{"held", measureHeld},
-	{"parked", measureParked},
-	{"everyday", everyday(warlockKeyedDo, redislockEvery("redislock", ms), rueidisLock, noLock)},
-	{"free", rates(alone, mutexes...)},
-	{"contended", rates(load{clients: 8, goroutines: 1}, mutexes...)},
-	{chartCase, func(e env, p plan) (result, error) {
+	{"memory", "Redis's memory after a million IDs", measureMemory},
+	{"held", "the client's memory for a held lock", measureHeld},
+	{"parked", "the commands of 200 waiters", measureParked},
+	{"everyday", "the client's CPU time for a call",
+		everyday(warlockKeyedDo, redislockEvery("redislock", ms), rueidisLock, noLock)},
+	{"free", "a free lock", rates(alone, mutexes...)},
+	{"contended", "8 clients on one key", rates(load{clients: 8, goroutines: 1}, mutexes...)},
+	{chartCase, "the same, with 1 ms of work", func(e env, p plan) (result, error) {
 		e.window *= 2 // cuts fewer long waits short
 		return rates(load{clients: 8, goroutines: 1, work: work}, mutexes...)(e, p)
 	}},
-	{"keys", rates(load{clients: 1, goroutines: 256, keys: 256}, keyed...)},
-	{"new-keys", rates(load{clients: 1, goroutines: 256, keys: 256, newKeys: true}, keyed...)},
-	{"hand-off", compare(timeTaken, handOff, append(slices.Clip(mutexes), redislockSlow)...)},
-	{"goroutines", rates(load{clients: 1, goroutines: 64}, mutexes...)},
-	{"relock", rates(alone, retaining, releasing)},
-	{"takeover", compare(timeTaken, takeover, retaining, releasing)},
-	{"read", rates(alone, warlockReader, redislockEvery("redislock", ms))},
-	{"several", compare(perSecond, keySet{size: 8}.prepare, warlockDoAll, redislockMulti)},
-	{"sizes", sizes},
-	{"hall", hall.compare(warlockDoAll, redislockMulti)},
-	{"transfers", transfers.compare(warlockDoAll, redislockMulti)},
-	{"pair", pair.compare(warlockDoAll, redislockMulti)},
-	{"starving", starving.compare(warlockDoAll, redislockMulti)},
-	{"permit", rates(alone, warlockSemaphore(5), sortedSet(5))},
-	{"permits", rates(load{clients: 8, goroutines: 1, permits: 5, work: work},
-		warlockSemaphore(5), sortedSet(5))},
-	{"burst", compare(timeTaken, burst, warlockSemaphore(burstSize), sortedSet(burstSize))},
-	{"acquire", rates(alone, warlockAcquire, redsyncSlow, redislockFast, rueidisLock)},
-	{"crowd", rates(load{clients: 1, goroutines: 256}, warlockAcquire, keyedPeer)},
-	{"try", tryRates(tryLoad{goroutines: 1, keys: 1})},
-	{"try-crowd", tryRates(tryLoad{goroutines: 256, keys: 1})},
-	{"try-keys", tryRates(tryLoad{goroutines: 256, keys: 256})},
-	{"try-half", tryRates(tryLoad{goroutines: 256, keys: 256, halfFree: true})},
-	{"overload", overload(600, overloaded...)},
-	{"storm", overload(2000, overloaded...)},
-	{"neighbor", neighborhood{
+	{"keys", "256 goroutines with a key each",
+		rates(load{clients: 1, goroutines: 256, keys: 256}, keyed...)},
+	{"new-keys", "the same, with new keys",
+		rates(load{clients: 1, goroutines: 256, keys: 256, newKeys: true}, keyed...)},
+	{"hand-off", "from an unlock to the next client",
+		compare(timeTaken, handOff, append(slices.Clip(mutexes), redislockSlow)...)},
+	{"goroutines", "64 goroutines on one key", rates(load{clients: 1, goroutines: 64}, mutexes...)},
+	{"relock", "reusing a retained lock", rates(alone, retaining, releasing)},
+	{"takeover", "taking another client's", compare(timeTaken, takeover, retaining, releasing)},
+	{"read", "a free read lock", rates(alone, warlockReader, redislockEvery("redislock", ms))},
+	{"several", "8 free keys in one call",
+		compare(perSecond, keySet{size: 8}.prepare, warlockDoAll, redislockMulti)},
+	{"sizes", "the worst of 2 to 1000 free keys", sizes},
+	{"hall", "orders beside slow holders", hall.compare(warlockDoAll, redislockMulti)},
+	{"transfers", "two of 20 busy keys", transfers.compare(warlockDoAll, redislockMulti)},
+	{"pair", "the same two keys", pair.compare(warlockDoAll, redislockMulti)},
+	{"starving", "12 keys that are never free", starving.compare(warlockDoAll, redislockMulti)},
+	{"permit", "a free permit", rates(alone, warlockSemaphore(5), sortedSet(5))},
+	{"permits", "8 clients on 5 permits", rates(
+		load{clients: 8, goroutines: 1, permits: 5, work: work}, warlockSemaphore(5), sortedSet(5))},
+	{"burst", "256 permits at once",
+		compare(timeTaken, burst, warlockSemaphore(burstSize), sortedSet(burstSize))},
+	{"acquire", "a free lock, by `Acquire`",
+		rates(alone, warlockAcquire, redsyncSlow, redislockFast, rueidisLock)},
+	{"crowd", "256 goroutines on one key, by `Acquire`",
+		rates(load{clients: 1, goroutines: 256}, warlockAcquire, keyedPeer)},
+	{"try", "a refused try", tryRates(tryLoad{goroutines: 1, keys: 1})},
+	{"try-crowd", "256 tries of one key", tryRates(tryLoad{goroutines: 256, keys: 1})},
+	{"try-keys", "256 tries of a key each", tryRates(tryLoad{goroutines: 256, keys: 256})},
+	{"try-half", "the same, with half of them free",
+		tryRates(tryLoad{goroutines: 256, keys: 256, halfFree: true})},
+	{"overload", "600 requests a second for one key", overload(600, overloaded...)},
+	{"storm", "2000 requests a second for one key", overload(2000, overloaded...)},
+	{"neighbor", "calls served by a slow Redis", neighborhood{
 		shortest: 0.5, longest: 1.5, deadline: 5, rate: 300, metric: perSecond,
 	}.compare(neighbors...)},
-	{"patient", neighborhood{
+	{"patient", "the p90 wait on a slower one", neighborhood{
 		shortest: 1, longest: 2.5, deadline: 100, rate: 200, metric: timeTaken,
 	}.compare(neighbors...)},
-	{"quorum", rates(alone, quorums...)},
-	{"distant", func(e env, p plan) (result, error) {
+	{"quorum", "a free lock on 3 servers", rates(alone, quorums...)},
+	{"distant", "the same, with one far away", func(e env, p plan) (result, error) {
 		distant := startRelay(e.tb, e.servers[2].Addr, e.delay+10*ms)
 		e.addrs = []string{e.addrs[0], e.addrs[1], distant}
 		return rates(alone, quorums...)(e, p)

@@ -21,15 +21,21 @@ func measureParked(e env, _ plan) (r result, err error) {
 	// Warlock would warn that the holder may be stuck.
 	quiet := warlockMutex("warlock", warlock.WithLogger(slog.New(slog.DiscardHandler)))
 	libs := []library{quiet, redsyncSlow, redsyncFast, redislockFast, rueidisRetrying(time.Hour)}
-	for _, lib := range libs {
-		err := e.scoped(func(e env) error {
-			rate, err := parkedRate(e, lib)
-			r.rows = append(r.rows, [7]string{lib.name, number(rate) + " cmd/s"})
+	rates := make([]float64, len(libs))
+	for i, lib := range libs {
+		err := e.scoped(func(e env) (err error) {
+			rates[i], err = parkedRate(e, lib)
 			return err
 		})
 		if err != nil {
 			return result{}, fmt.Errorf("%s: %w", lib.name, err)
 		}
+		r.rows = append(r.rows, [7]string{lib.name, number(rates[i]) + " cmd/s"})
+		ratio := rates[i] / rates[0]
+		r.summary.consider(summary{
+			ours: r.rows[0][1], theirs: r.rows[i][1], peer: lib.name,
+			speedup: factor(ratio), ratio: ratio,
+		})
 	}
 	return r, nil
 }

@@ -120,7 +120,7 @@ func runCases(e env, cfg config, out io.Writer) error {
 		err := e.scoped(func(e env) (err error) { r, err = c.measure(e, p); return err })
 		fmt.Fprint(out, r.format(c.name))
 		if err == nil && cfg.write {
-			err = publish(c.name, r)
+			err = publish(c, r)
 		} else if err == nil && r.unsettled && !cfg.short {
 			err = errUnsettled
 		}

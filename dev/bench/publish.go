@@ -12,20 +12,27 @@ const chartFile = "wait.svg"
 var errUnsettled = errors.New("not published: the control is off; rerun on an idle machine")
 
 // publish replaces the rows of one case in the README, and keeps the other rows.
-func publish(name string, r result) error {
+func publish(c benchCase, r result) error {
 	if r.unsettled {
 		return errUnsettled
 	}
-	if name == chartCase {
+	if c.name == chartCase {
 		if err := os.WriteFile(chartFile, []byte(chart(r.series)), 0o666); err != nil {
 			return err
 		}
 	}
-	return editSection("results", func(old string) (string, error) {
-		text := tableHeader
+	return errors.Join(
+		replaceRows("summary", summaryHeader, c.name, r.summarize(c)),
+		replaceRows("results", tableHeader, c.name, r.format(c.name)))
+}
+
+// replaceRows replaces the rows of the named case, in the table that is a section of the README.
+func replaceRows(section, header, name, rows string) error {
+	return editSection(section, func(old string) (string, error) {
+		text := header
 		for _, c := range cases {
 			if c.name == name {
-				text += r.format(name)
+				text += rows
 				continue
 			}
 			for row := range strings.Lines(old) {
@@ -42,9 +49,11 @@ func publish(name string, r result) error {
 // all rows, so only a run of all cases may change it, and that run discards the old rows.
 func publishSetup(setup string, ran int) error {
 	if ran == len(cases) {
+		discard := func(string) (string, error) { return "", nil }
 		return errors.Join(
 			editSection("setup", func(string) (string, error) { return setup, nil }),
-			editSection("results", func(string) (string, error) { return "", nil }))
+			editSection("summary", discard),
+			editSection("results", discard))
 	}
 	return editSection("setup", func(old string) (string, error) {
 		if fixed, _, _ := strings.Cut(setup, "PING"); !strings.HasPrefix(old, fixed) {

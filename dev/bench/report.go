@@ -16,7 +16,8 @@ import (
 type result struct {
 	rows      [][7]string // the columns of tableHeader after the first
 	series    []*series   // warlock and its peers
-	unsettled bool        // the control exceeds the tolerance
+	summary   summary
+	unsettled bool // the control exceeds the tolerance
 }
 
 const rowFormat = "| %-10s | %-21s | %-11s | %-17s | %-8s | %-8s | %-8s | %-6s |\n"
@@ -42,8 +43,13 @@ func (c contest) result() result {
 			score = duration(time.Duration(median))
 		}
 		wait := func(p int) string { return duration(s.waits.percentile(p)) }
-		speedup := quartiles(c.ratios(c.series[i+1])) // warlock's own row shows the control
+		ratios := c.ratios(c.series[i+1]) // warlock's own row shows the control
+		speedup := quartiles(ratios)
 		r.rows = append(r.rows, [7]string{s.name, score, speedup, wait(50), wait(99), wait(100)})
+		r.summary.consider(summary{
+			ours: r.rows[0][1], theirs: score, peer: s.name,
+			speedup: speedup, ratio: quantile(ratios, 0.5),
+		})
 	}
 	r.rows[0][6] = strconv.Itoa(len(c.series[0].scores))
 	return r
@@ -51,13 +57,15 @@ func (c contest) result() result {
 
 // quartiles formats the median of ratios, followed by the first and third quartiles.
 func quartiles(ratios []float64) string {
-	format := func(q float64) string {
-		if x := quantile(ratios, q); x < 10 {
-			return fmt.Sprintf("%.2f", x)
-		}
-		return number(quantile(ratios, q))
-	}
+	format := func(q float64) string { return factor(quantile(ratios, q)) }
 	return fmt.Sprintf("%s (%s–%s)", format(0.5), format(0.25), format(0.75))
+}
+
+func factor(x float64) string {
+	if x < 10 {
+		return fmt.Sprintf("%.2f", x)
+	}
+	return number(x)
 }
 
 // number formats x to three significant digits, without an exponent.

@@ -42,7 +42,7 @@ var redislockMulti = library{name: "redislock", connectAll: func(e env) doAll {
 
 // warlockDoEach locks each key on a goroutine of its own, so that the requests are batched. It
 // shows only what that costs: it does not call f.
-var warlockDoEach = library{name: "Keyed.Do", connectAll: func(e env) doAll {
+var warlockDoEach = library{name: "warlock, Do", connectAll: func(e env) doAll {
 	k := warlock.NewKeyed(e.newRedis(e.addrs[0]), "k:", e.ttl)
 	return func(_ context.Context, ids []string, _ func()) error {
 		return parallel(e, len(ids), func(ctx context.Context, i int) error {
@@ -65,21 +65,23 @@ func (s keySet) String() string {
 }
 
 // sizes is a case with two rows for each of many keySets: warlock's rate of calls, compared with
-// the peer's, and its CPU time for a key, compared with that of single calls.
+// the peer's, and its CPU time for a key, compared with that of single calls. Its summary is
+// that of the worst set.
 func sizes(e env, p plan) (all result, err error) {
 	for _, size := range []int{2, 8, 100, 1000} {
 		for _, set := range []keySet{{size: size}, {size: size, newKeys: true}} {
-			rows, err := set.rows(e, plan{rounds: (p.rounds + 1) / 2})
+			r, err := set.measure(e, plan{rounds: (p.rounds + 1) / 2})
 			if err != nil {
 				return all, fmt.Errorf("%v: %w", set, err)
 			}
-			all.rows = append(all.rows, rows...)
+			all.rows = append(all.rows, r.rows...)
+			all.summary.consider(r.summary)
 		}
 	}
 	return all, nil
 }
 
-func (s keySet) rows(e env, p plan) ([][7]string, error) {
+func (s keySet) measure(e env, p plan) (result, error) {
 	cpu := make(map[string][]float64)
 	prepare := func(e env, lib library) trial {
 		do := lib.connectAll(e)
@@ -92,14 +94,16 @@ func (s keySet) rows(e env, p plan) ([][7]string, error) {
 	}
 	r, err := compare(perSecond, prepare, warlockDoAll, redislockMulti, warlockDoEach)(e, p)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 	rate := r.rows[0]
 	rate[0], rate[2] = "warlock, "+s.String(), r.rows[1][2]
 	ours, each := &series{scores: cpu[warlockDoAll.name]}, &series{scores: cpu[warlockDoEach.name]}
 	saving := contest{metric: timeTaken, series: []*series{ours}}.ratios(each)
 	median := duration(time.Duration(quantile(ours.scores, 0.5)))
-	return [][7]string{rate, {"its CPU for a key", median, quartiles(saving)}}, nil
+	r.rows = [][7]string{rate, {"its CPU for a key", median, quartiles(saving)}}
+	r.summary.ours += " for " + s.String()
+	return r, nil
 }
 
 func (s keySet) prepare(e env, lib library) trial {
