@@ -31,8 +31,10 @@ func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx))
 // It is canceled when the function returns, or with the cause [ErrLeaseLost] when a
 // lease of that call is lost. If the call was made under another lock's context, it
 // also ends when that lock is lost or unlocked. A job that was detached with
-// [context.WithoutCancel] outlives that unlock. Outside any lock, WhileHeld returns
-// ctx.
+// [context.WithoutCancel] outlives that unlock.
+//
+// WhileHeld returns any other context unchanged, even if the caller holds a lock.
+// After Lock, TryLock or LockAll, use [Lease.Context].
 func WhileHeld(ctx context.Context) context.Context { return lock.WhileHeld(ctx) }
 
 // ID returns the lease ID, which for an exclusive lock is the value of its key in

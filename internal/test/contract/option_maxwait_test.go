@@ -2,6 +2,7 @@ package contract_test
 
 import (
 	"context"
+	"math"
 	"runtime"
 	"testing"
 	"time"
@@ -220,6 +221,32 @@ func TestMaxWaitMethod(t *testing.T) {
 					wantOnly(t, err, warlock.ErrNotAcquired)
 				}
 				mustMatch(t, view(maxWait).UnlockContext(t.Context()), warlock.ErrLeaseLost)
+				succeedsAtOnce(t, s, patient, "the patient call has the lock")
+			}
+		})
+	}
+}
+
+// The longest duration lifts a default limit, of either kind, and overflows nothing.
+func TestMaxWaitMethodLiftsTheLimit(t *testing.T) {
+	for _, limit := range []warlock.Option{warlock.WithMaxWait(maxWait), warlock.WithRetry(1, 0)} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			calls := []func(context.Context, func(context.Context) error) error{
+				func(ctx context.Context, fn func(context.Context) error) error {
+					k := locktest.NewKeyed(s, locktest.LongTTL, limit)
+					return k.WithMaxWait(math.MaxInt64).DoAll(ctx, []string{"1", locktest.ID}, fn)
+				},
+			}
+			for _, view := range views(s, limit) {
+				calls = append(calls, view(math.MaxInt64).Do)
+			}
+			holder := locktest.NewMutex(s, locktest.LongTTL)
+			for _, do := range calls {
+				holder.Lock()
+				patient := locktest.Go(func() error { return do(t.Context(), noWork) })
+				time.Sleep(100 * maxWait)
+				locktest.WaitQueued(t, s, 1)
+				holder.Unlock()
 				succeedsAtOnce(t, s, patient, "the patient call has the lock")
 			}
 		})

@@ -84,7 +84,8 @@ func runLua(ctx context.Context, client *redis.Client, args []any) any {
 			return readLua(r)
 		}
 		reply, err := client.Do(ctx, readLua(r).([]any)...).Result()
-		if message = reply; err != nil && !errors.Is(err, redis.Nil) {
+		message = reply
+		if err != nil && !errors.Is(err, redis.Nil) {
 			message = err
 		}
 	}
