@@ -36,6 +36,7 @@ var (
 	accounts, invoices, orders                   *warlock.Keyed
 	pay, ship                                    func(ctx context.Context, id string) error
 	export, lead, report, transfer, update, work func(context.Context) error
+	hasWork                                      func() bool
 	prefix, tenant, total                        string
 )
 
