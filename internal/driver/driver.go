@@ -135,7 +135,7 @@ func (a *adapter) Subscribe(ctx context.Context, channel string) PubSub {
 func (a *adapter) Scan(
 	ctx context.Context, cursor uint64, match string, count int64,
 ) (keys []string, next uint64, err error) {
-	err = a.pastClosed(a.ServerOf(match), func() (err error) {
+	err = a.pastClosed(ctx, a.ServerOf(match), func() (err error) {
 		keys, next, err = a.client.Scan(ctx, cursor, match, count).Result()
 		return err
 	})

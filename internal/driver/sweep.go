@@ -39,6 +39,19 @@ type sweep struct {
 //
 // Sweep returns when a command would no longer get a connection that has yet to be probed.
 func (a *adapter) Sweep(p Probe, timeout time.Duration, count func(int)) {
+	s := a.startSweep(p, timeout, count)
+	var ended <-chan struct{}
+	if p.Symptom != Silent { // those probes often fail at once
+		ended = s.ended()
+	}
+	select {
+	case <-time.After(sweepTime):
+	case <-ended:
+	}
+}
+
+// startSweep is like Sweep, but returns as soon as the probes have their goroutines.
+func (a *adapter) startSweep(p Probe, timeout time.Duration, count func(int)) *sweep {
 	s := &sweep{adapter: a, probe: p, count: count}
 	s.timeout = cmp.Or(timeout, max(clientOf(p.Server).Options().ReadTimeout, 0), checkTimeout)
 	s.starting.Add(1) // until both have been added
@@ -50,17 +63,17 @@ func (a *adapter) Sweep(p Probe, timeout time.Duration, count func(int)) {
 	}
 	s.starting.Done()
 	s.starting.Wait()
+	return s
+}
+
+// ended returns a channel that is closed once all probes have ended.
+func (s *sweep) ended() <-chan struct{} {
 	ended := make(chan struct{})
-	if p.Symptom != Silent { // those probes often fail at once
-		go func() {
-			s.probes.Wait()
-			close(ended)
-		}()
-	}
-	select {
-	case <-time.After(sweepTime):
-	case <-ended:
-	}
+	go func() {
+		s.probes.Wait()
+		close(ended)
+	}()
+	return ended
 }
 
 // start starts the probes for one pool.
@@ -119,7 +132,7 @@ func (k keepHealthy) ReportResult(err error) {
 
 // pastClosed calls send, which uses the main pool of server, and again if the connection was
 // closed. It is the rule of send/sweep.go for commands that are no scripts. server may be nil.
-func (a *adapter) pastClosed(server Server, send func() error) error {
+func (a *adapter) pastClosed(ctx context.Context, server Server, send func() error) error {
 	err := send()
 	if server == nil || !isDisconnect(err) {
 		return err
@@ -127,11 +140,10 @@ func (a *adapter) pastClosed(server Server, send func() error) error {
 	if err = send(); !isDisconnect(err) {
 		return err
 	}
-	a.Sweep(Probe{Server: server, Symptom: ClosedMain}, 0, func(int) {})
-	// On a busy machine, some probes may still be to come. Each failure uses up such a connection.
-	for missed := server.Pools().of(MainPool).Idle; ; missed-- {
-		if err = send(); missed <= 0 || !isDisconnect(err) {
-			return err
-		}
+	// This is the last attempt, so wait for all probes. A busy machine can delay some of them.
+	select {
+	case <-a.startSweep(Probe{Server: server, Symptom: ClosedMain}, 0, func(int) {}).ended():
+	case <-ctx.Done():
 	}
+	return send()
 }
