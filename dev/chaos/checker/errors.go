@@ -1,5 +1,10 @@
 package checker
 
+import (
+	"cmp"
+	"slices"
+)
+
 // checkErrors finds calls that blamed a healthy Redis. That is true only of a call
 // whose time was too short for any reply.
 func checkErrors(h *History) []Violation {
@@ -42,10 +47,18 @@ func (h *History) hurried(o *Op) bool {
 	}
 	// With replicas, it dials to learn its prefix, and again for a pipeline. On a quorum, first
 	// calls share one connection to read the epochs, and then all but one dial for their ballots.
-	if (h.ReplicaLag > 0 || h.Servers > 0) && h.isCold(o) {
+	if h.isCold(o) && (h.ReplicaLag > 0 || h.Servers > 0 && h.overlapsAnother(o)) {
 		enough += h.DialTime
 	}
 	return o.Patience > 0 && o.Patience < maxHandOff+h.DialTime+enough
+}
+
+// overlapsAnother reports whether o, which failed, has waited beside another call of its process.
+func (h *History) overlapsAnother(o *Op) bool {
+	return slices.ContainsFunc(h.Ops, func(b *Op) bool {
+		return b != o && b.Process == o.Process &&
+			b.Called <= o.Refused && o.Called <= cmp.Or(b.Granted, b.Refused, never)
+	})
 }
 
 // isCold reports whether o was called before a majority had answered a request of its process.

@@ -180,7 +180,8 @@ const missedHandOffTrips = 4
 
 // missedBesideSlowServer reports whether the waiter of g missed a hand-off by one server of a
 // quorum, while a minority was faulty. It may then wait a sixth of the TTL for a slow vote, and
-// poll a third later. docs/design.md states that under "Edge cases".
+// poll a third later. docs/design.md states that under "Edge cases". A history does not say which
+// faults slow a server down, so any that hits a minority counts.
 func (h *History) missedBesideSlowServer(g gap) bool {
 	missed := func(m MissedHandOff) bool {
 		return m.ID == g.op.ID && g.from <= m.At && m.At <= g.op.Granted

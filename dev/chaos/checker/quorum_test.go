@@ -226,3 +226,23 @@ func TestMissedHandOffBesideSlowServer(t *testing.T) {
 		"an earlier one is missed": {idleUntil(551, 45, 900), idle},
 	})
 }
+
+// A process's first calls on a quorum may need a second dial, but only if there are several.
+func TestFirstCallsDialTwice(t *testing.T) {
+	blames := func(calls, patience int) func(*builder) {
+		return func(h *builder) {
+			h.Servers = 3
+			h.DialTime = 100 * time.Millisecond
+			for range calls {
+				blamesRedis(patience)(h)
+			}
+			h.Requests = nil
+		}
+	}
+	runCases(t, map[string]testCase{
+		"two calls":            {blames(2, 200), nil},
+		"with time for both":   {blames(2, 220), []string{"errors"}},
+		"one call":             {blames(1, 200), []string{"errors"}},
+		"one without the time": {blames(1, 100), nil},
+	})
+}
