@@ -101,7 +101,7 @@ func TestSummary(t *testing.T) {
 	peers := map[string]float64{"low": 50, "middle": 100, "high": 200}
 	contains(t, summarize(perSecond, peers), "| x | y | 100/s | high | 200/s | 0.50 (0.50–0.50) |")
 	contains(t, summarize(timeTaken, peers), "| 0.1 µs | low | 0.05 µs | 0.50 (0.50–0.50) |")
-	contains(t, summarize(perSecond, nil), "| x | y | 100/s | none | | |")
+	contains(t, summarize(perSecond, nil), "| x | y | 100/s | not measured | | |")
 }
 
 func TestPublish(t *testing.T) {

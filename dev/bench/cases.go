@@ -72,7 +72,8 @@ var cases = []benchCase{
 		compare(timeTaken, handOff, append(slices.Clip(mutexes), redislockSlow)...)},
 	{"goroutines", "64 goroutines on one key", rates(load{clients: 1, goroutines: 64}, mutexes...)},
 	{"relock", "reusing a retained lock", rates(alone, retaining, releasing)},
-	{"takeover", "taking another client's", compare(timeTaken, takeover, retaining, releasing)},
+	{"takeover", "taking another client's lock",
+		compare(timeTaken, takeover, retaining, releasing)},
 	{"read", "a free read lock", rates(alone, warlockReader, redislockEvery("redislock", ms))},
 	{"several", "8 free keys in one call",
 		compare(perSecond, keySet{size: 8}.prepare, warlockDoAll, redislockMulti)},
@@ -80,7 +81,7 @@ var cases = []benchCase{
 	{"hall", "orders beside slow holders", hall.compare(warlockDoAll, redislockMulti)},
 	{"transfers", "two of 20 busy keys", transfers.compare(warlockDoAll, redislockMulti)},
 	{"pair", "the same two keys", pair.compare(warlockDoAll, redislockMulti)},
-	{"starving", "12 keys that are never free", starving.compare(warlockDoAll, redislockMulti)},
+	{"starving", "12 keys, never free together", starving.compare(warlockDoAll, redislockMulti)},
 	{"permit", "a free permit", rates(alone, warlockSemaphore(5), sortedSet(5))},
 	{"permits", "8 clients on 5 permits", rates(
 		load{clients: 8, goroutines: 1, permits: 5, work: work}, warlockSemaphore(5), sortedSet(5))},

@@ -34,5 +34,5 @@ func isPeer(name string) bool {
 func (r result) summarize(c benchCase) string {
 	s := r.summary
 	return fmt.Sprintf("| %s | %s | %s | %s | %s | %s |\n", c.name, c.what,
-		cmp.Or(s.ours, r.rows[0][1]), cmp.Or(s.peer, "none"), s.theirs, s.speedup)
+		cmp.Or(s.ours, r.rows[0][1]), cmp.Or(s.peer, "not measured"), s.theirs, s.speedup)
 }

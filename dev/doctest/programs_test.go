@@ -18,6 +18,7 @@ import (
 	"database/sql"
 	"errors"
 	"log"
+	"math"
 	"os/signal"
 	"syscall"
 	"time"
