@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 const (
@@ -93,12 +94,16 @@ func TestCertmagic(t *testing.T) {
 		s.expect("0s a starts", "15s a finishes", "15s a returns nil", "15s b returns nil")
 	})
 	runScenario(t, "the lease is lost", func(t *testing.T, s *scenario) {
-		storage := newStorage(t)
-		obtain(t.Context(), s, "a", s.partitioned(), storage)
+		storage, link := newStorage(t), new(redistest.Link)
+		obtain(t.Context(), s, "a", link.Client(s.Server), storage)
 		obtain(t.Context(), s, "b", s.Client(), storage)
+		s.at(1)
+		link.Down()
 		s.at(60)
-		s.expect("0s a starts", "10s b starts", "15s a finishes", "15s a returns nil",
-			"25s b finishes", "25s b returns nil")
+		s.expect("0s a starts", "10s b starts", "15s a finishes", "25s b finishes", "25s b returns nil")
+		link.Up() // certmagic takes another lock to save the certificate
+		s.at(90)
+		s.expectUntimed("a returns nil")
 		s.expectLog("lease lost while", "unable to unlock")
 	})
 	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
