@@ -122,6 +122,7 @@ func (o *fakeOwner) OnOutage(d time.Duration) {
 	o.outages = append(o.outages, d)
 }
 
+func (*fakeOwner) EndLocked() time.Time           { return time.Time{} }
 func (*fakeOwner) BeforeRequestLocked(int)        {}
 func (*fakeOwner) AfterRequest(error)             {}
 func (*fakeOwner) OnSignal(string, notify.Signal) {}

@@ -16,6 +16,10 @@ type Owner interface {
 	// DemandLocked describes the calls that wait. It must change nothing.
 	DemandLocked() Demand
 
+	// EndLocked returns when the last of the calls that need the reply gives up, in real time, or
+	// zero if one never does. It must change nothing.
+	EndLocked() time.Time
+
 	// BeforeRequestLocked is called before each request, with 0. A quorum calls it again before each
 	// ballot, with the number of earlier ones. Any later refusal is newer than this call.
 	BeforeRequestLocked(ballots int)
@@ -48,10 +52,9 @@ type Demand struct {
 	Position int64 // where the first request joins it, or 0 for the end
 	Behind   bool  // another claim of the owner is ahead there, so this one need not poll
 
-	Waits    *Waits    // of the calls that the place serves; not nil
-	TryEnd   time.Time // if only tries need the reply: when the last gives up, in real time
-	Unwanted bool      // all calls have left, so the request is not sent, or not again
-	Collects bool      // the next call needs other locks too, so its minimum hold starts later
+	Waits    *Waits // of the calls that the place serves; not nil
+	Unwanted bool   // all calls have left, so the request is not sent, or not again
+	Collects bool   // the next call needs other locks too, so its minimum hold starts later
 }
 
 // An Outcome is what has become of a request.

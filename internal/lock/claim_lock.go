@@ -7,7 +7,6 @@ import (
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // This file makes a Lock the [claim.Owner] of its one claim. It tells the claim what the waiters
@@ -30,15 +29,26 @@ func (l *Lock) requestLocked() {
 // DemandLocked implements [claim.Owner].
 func (l *Lock) DemandLocked() claim.Demand {
 	s := &l.state
-	d := claim.Demand{
+	return claim.Demand{
 		Mode: s.claim.mode, Reserve: l.tokensToReserveLocked(), Retain: l.retains,
 		Contended: l.last.contended, Queue: s.claim.queued, Waits: &s.waiters.waits,
 		Unwanted: s.waiters.len == 0, Collects: s.waiters.len > 0 && s.waiters.first.scope == collected,
 	}
-	if s.waiters.len > 0 && s.onlyTries() {
-		d.TryEnd = s.waiters.last.end
+}
+
+// EndLocked implements [claim.Owner].
+func (l *Lock) EndLocked() time.Time {
+	s := &l.state
+	end := s.waiters.waits.End()
+	if end.IsZero() && !s.onlyTries() {
+		return time.Time{}
 	}
-	return d
+	for try := range s.eachTry {
+		if try.end.After(end) {
+			end = try.end
+		}
+	}
+	return end
 }
 
 // BeforeRequestLocked implements [claim.Owner].
@@ -77,7 +87,7 @@ func (l *Lock) OnOutcomeLocked(o claim.Outcome) {
 	case claim.Refused:
 		do = l.onRefusedLocked(&o, do)
 	case claim.Failed:
-		if l.failedForOthersLocked(o.Err) {
+		if errors.Is(o.Err, claim.ErrCutShort) && l.state.waiters.len > 0 {
 			l.claim.SendLocked(l.valuesLocked())
 			l.endSendingLocked(l.sender)
 			return
@@ -101,14 +111,6 @@ func (l *Lock) onRefusedLocked(o *claim.Outcome, do []action) []action {
 	}
 	l.markFirstWaitingLocked()
 	return do
-}
-
-// failedForOthersLocked reports whether the request has failed with err only because earlier calls
-// had no time for it, while a later one waits.
-func (l *Lock) failedForOthersLocked(err error) bool {
-	last := l.state.waiters.last
-	return last != nil && (errors.Is(err, claim.ErrCutShort) ||
-		errors.Is(err, send.ErrBehind) && !last.predates(l.state.claim.request))
 }
 
 // onFailedLocked handles a request that has failed with err.

@@ -32,13 +32,18 @@ func (p *permit) DemandLocked() claim.Demand {
 		d.Limit = g.limit
 		d.Reserve = protocol.PermitTokens
 	}
-	if p.try != nil {
-		d.TryEnd = p.try.end
-	}
 	if p.followUps != nil {
 		d.Position = p.followUps.position
 	}
 	return d
+}
+
+// EndLocked implements [claim.Owner].
+func (p *permit) EndLocked() time.Time {
+	if p.try != nil {
+		return p.try.end
+	}
+	return p.gate.waiters.waits.End()
 }
 
 // BeforeRequestLocked implements [claim.Owner].

@@ -138,16 +138,25 @@ func (s *state) serveReaders(do []action) []action {
 	return do
 }
 
-// failTries fails the tries for which match returns true. It looks from the back,
-// because a try does not stay long.
-func (s *state) failTries(match func(w *waiter) bool, do []action) []action {
-	for w, left := s.waiters.last, s.tries; left > 0; {
-		try := w
-		w = w.prev
-		if !try.try {
+// eachTry yields the tries, and the loop may remove them. It looks from the back, because a try
+// does not stay long.
+func (s *state) eachTry(yield func(*waiter) bool) {
+	for next, left := s.waiters.last, s.tries; left > 0; {
+		w := next
+		next = w.prev
+		if !w.try {
 			continue
 		}
 		left--
+		if !yield(w) {
+			return
+		}
+	}
+}
+
+// failTries fails the tries for which match returns true.
+func (s *state) failTries(match func(w *waiter) bool, do []action) []action {
+	for try := range s.eachTry {
 		if match(try) {
 			s.remove(try)
 			do = append(do, action{kind: doFail, waiter: try})

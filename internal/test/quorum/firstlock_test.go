@@ -242,6 +242,43 @@ func TestShortTriesGetPastAMinority(t *testing.T) {
 	}
 }
 
+// The calls that have begun a process's first requests run out of time at any step of them. The
+// tries that have joined meanwhile have their own time. A few ballots are sent in any case, so this
+// needs many IDs.
+func TestTriesOutlastTheFirstCalls(t *testing.T) {
+	const trip = 40 * ms
+	for _, frozen := range []bool{false, true} {
+		for limit := trip / 2; limit < 4*trip; limit += trip {
+			inBubble(t, func(t *testing.T, s servers) {
+				p := s.process()
+				p.setRTT(trip)
+				if frozen {
+					p.links[2].Freeze()
+				}
+				k := warlock.NewQuorumKeyed(p.clients, locktest.Prefix, ttl)
+				var calls sync.WaitGroup
+				for i := range 10 {
+					calls.Go(func() { tryBehindAShortCall(t, k, strconv.Itoa(i), limit) })
+				}
+				calls.Wait()
+				time.Sleep(time.Minute)
+			})
+		}
+	}
+}
+
+func tryBehindAShortCall(t *testing.T, k *warlock.Keyed, id string, limit time.Duration) {
+	noWork := func(context.Context) error { return nil }
+	short := locktest.Go(func() error { return k.WithMaxWait(limit).Do(t.Context(), id, noWork) })
+	time.Sleep(ms)
+	if ran, err := k.TryDo(t.Context(), id, noWork); !ran || err != nil {
+		t.Errorf("behind a call of %v, TryDo returned %v, %v", limit, ran, err)
+	}
+	if err := <-short; !errors.Is(err, warlock.ErrUnavailable) {
+		t.Errorf("the call of %v returned %v, want no reply", limit, err)
+	}
+}
+
 // The read or the write of the epochs hangs, and the clients have no timeout of their own. The
 // call that began it gives up, and must not delay the next one for long.
 func TestFirstSyncThatHangs(t *testing.T) {

@@ -31,6 +31,7 @@ var bugs = []uint64{
 	913002610,  // a quorum with split votes was called unavailable
 	2690065686, // so was a new quorum, after a canceled first call
 	3905064427, // and so was one whose first caller was canceled while others waited
+	1653896913, // or ran out of time
 	795081518,  // a try blamed a failed release that had succeeded since
 	3188716671, // a wait for the process's own permits blamed Redis after SetLimit
 	4071473609, // longer TTLs kept a lease from a distant server
