@@ -7,7 +7,6 @@ import (
 	"github.com/warlock-go/warlock/internal/busy"
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // finish handles the result of the exchange.
@@ -61,8 +60,6 @@ func (c *Claim) recordLocked(r *result) {
 func (c *Claim) reportLocked(r *result) error {
 	err := r.err
 	switch {
-	case errors.Is(err, send.ErrBehind) && c.hasMoreTimeLocked(): // it was too late only for others
-		err = ErrCutShort
 	case err != nil:
 	case !r.reply.Granted:
 		c.position = r.reply.Position

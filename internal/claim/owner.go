@@ -16,8 +16,8 @@ type Owner interface {
 	// DemandLocked describes the calls that wait. It must change nothing.
 	DemandLocked() Demand
 
-	// EndLocked returns when the last of the calls that need the reply gives up, in real time, or
-	// zero if one never does. It must change nothing.
+	// EndLocked returns a real time by which all the calls that need the reply give up, or zero if
+	// one never does. It must change nothing.
 	EndLocked() time.Time
 
 	// BeforeRequestLocked is called before each request, with 0. A quorum calls it again before each

@@ -7,6 +7,7 @@ import (
 	"github.com/warlock-go/warlock/internal/claim"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // This file makes a Lock the [claim.Owner] of its one claim. It tells the claim what the waiters
@@ -87,7 +88,7 @@ func (l *Lock) OnOutcomeLocked(o claim.Outcome) {
 	case claim.Refused:
 		do = l.onRefusedLocked(&o, do)
 	case claim.Failed:
-		if errors.Is(o.Err, claim.ErrCutShort) && l.state.waiters.len > 0 {
+		if l.failedForOthersLocked(o.Err) {
 			l.claim.SendLocked(l.valuesLocked())
 			l.endSendingLocked(l.sender)
 			return
@@ -111,6 +112,14 @@ func (l *Lock) onRefusedLocked(o *claim.Outcome, do []action) []action {
 	}
 	l.markFirstWaitingLocked()
 	return do
+}
+
+// failedForOthersLocked reports whether the request has failed with err only because earlier calls
+// had no time for it, while a later one waits.
+func (l *Lock) failedForOthersLocked(err error) bool {
+	last := l.state.waiters.last
+	return last != nil && (errors.Is(err, claim.ErrCutShort) ||
+		errors.Is(err, send.ErrBehind) && !last.predates(l.state.claim.request))
 }
 
 // onFailedLocked handles a request that has failed with err.

@@ -15,6 +15,7 @@ import (
 // time. These tests have calls with different deadlines.
 
 const (
+	busyTTL   = 5 * time.Second
 	slowTrip  = 400 * time.Millisecond
 	shortTime = slowTrip / 8 // too short for a reply
 )
@@ -23,14 +24,14 @@ const (
 func onABusyClient(t *testing.T, test func(*testing.T, *redistest.Server, *warlock.Mutex)) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(manyConnections)
-		m := warlock.NewMutex(client, locktest.Key, time.Minute)
+		m := warlock.NewMutex(client, locktest.Key, busyTTL)
 		locktest.LockOnce(t, m)
 		s.Link.SetDelay(slowTrip / 2)
 		lock := lockWith("Keyed", client)
 		var load sync.WaitGroup
 		defer load.Wait()
 		load.Go(func() {
-			callEvery(slowTrip/10, 16*slowTrip, func(id string) {
+			callEvery(slowTrip/10, 24*slowTrip, func(id string) {
 				mustMatch(t, lock(t.Context(), id, noWork), nil)
 			})
 		})
@@ -77,6 +78,25 @@ func TestTryIsServedBesideAShortCall(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No request may take longer than half of the TTL. That is no limit for a try that joins it late.
+func TestLateTryOutlastsARequest(t *testing.T) {
+	onABusyClient(t, func(t *testing.T, s *redistest.Server, m *warlock.Mutex) {
+		s.Link.SetDelay(5 * time.Millisecond) // so that the backlog is gone soon after the pause
+		time.Sleep(2 * slowTrip)
+		s.Link.Freeze()
+		time.AfterFunc(busyTTL/2+3*slowTrip, s.Link.Thaw)
+		time.Sleep(2 * slowTrip)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		begin(ctx, m.LockContext)
+		time.Sleep(busyTTL/2 - shortTime)
+		try := begin(t.Context(), tryLockErr(m.TryLockContext))
+		cancel()
+		mustMatch(t, <-try, nil)
+		mustMatch(t, m.UnlockContext(t.Context()), nil)
+	})
 }
 
 // The only call that had time for a reply has left before the request.

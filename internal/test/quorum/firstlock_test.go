@@ -267,6 +267,29 @@ func TestTriesOutlastTheFirstCalls(t *testing.T) {
 	}
 }
 
+// Here the quorum is in use, so the ballots of the short calls begin before the tries join.
+func TestTriesOutlastABallot(t *testing.T) {
+	const trip = 40 * ms
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.setRTT(trip)
+		k := p.keyed()
+		var calls sync.WaitGroup
+		for i := range 100 {
+			calls.Go(func() {
+				other := k.Locker("other" + strconv.Itoa(i))
+				other.Lock()
+				defer other.Unlock()
+			})
+			if i >= 80 {
+				calls.Go(func() { tryBehindAShortCall(t, k, strconv.Itoa(i), trip/4) })
+			}
+			time.Sleep(trip / 4)
+		}
+		calls.Wait()
+	})
+}
+
 func tryBehindAShortCall(t *testing.T, k *warlock.Keyed, id string, limit time.Duration) {
 	noWork := func(context.Context) error { return nil }
 	short := locktest.Go(func() error { return k.WithMaxWait(limit).Do(t.Context(), id, noWork) })
