@@ -37,13 +37,20 @@ func (s *Server) AddSlots(first, last int) {
 }
 
 // Meet introduces b to a, and waits until a lists it.
+//
+// It begins a handshake only if the last has failed. A second one replaces the nodes' connection,
+// and Valkey 9 connects again only after a tenth of the node timeout.
 func Meet(tb TB, a, b *Server) {
 	tb.Helper()
 	host, port := hostPort(tb, b)
 	id := b.nodeID()
 	Eventually(tb, func() bool {
-		a.Do("CLUSTER", "MEET", host, port) // repeated because a handshake may fail
-		return strings.Contains(fmt.Sprint(a.Do("CLUSTER", "NODES")), id)
+		nodes := a.nodes()
+		met := strings.Contains(nodes, id)
+		if !met && !strings.Contains(nodes, "handshake") {
+			a.Do("CLUSTER", "MEET", host, port)
+		}
+		return met
 	}, "the nodes have met")
 }
 
@@ -84,10 +91,11 @@ func awaitEpochs(tb TB, a, b *Server) {
 func FailOver(tb TB, master, other, node *Server) {
 	tb.Helper()
 	awaitEpochs(tb, master, other)
-	for _, s := range []*Server{master, other} {
-		Meet(tb, node, s)
-		Meet(tb, s, node)
-	}
+	Meet(tb, node, master)
+	Eventually(tb, func() bool { // by gossip, which a second Meet could cross
+		return strings.Contains(other.nodes(), node.nodeID()) &&
+			strings.Contains(node.nodes(), other.nodeID())
+	}, "all nodes know each other")
 	master.Do("CONFIG", "SET", "repl-diskless-sync-delay", 0)
 	node.Do("CLUSTER", "REPLICATE", master.nodeID())
 	master.AwaitReplicas(1)
@@ -101,13 +109,9 @@ func FailOver(tb TB, master, other, node *Server) {
 	awaitBus(tb, node, other)
 }
 
-// awaitBus waits until messages that are published on one node reach another. A repeated MEET
-// replaces their connection, which loses messages, so no handshake may be left.
+// awaitBus waits until messages that are published on one node reach another.
 func awaitBus(tb TB, from, to *Server) {
 	tb.Helper()
-	Eventually(tb, func() bool {
-		return !strings.Contains(fmt.Sprint(from.Do("CLUSTER", "NODES")), "handshake")
-	}, "the handshakes have ended")
 	const channel = "redistest:bus"
 	sub := to.Admin.Subscribe(context.Background(), channel)
 	defer sub.Close()
@@ -139,6 +143,12 @@ func (s *Server) epoch(which string) string {
 	s.tb.Helper()
 	_, rest, _ := strings.Cut(fmt.Sprint(s.Do("CLUSTER", "INFO")), "cluster_"+which+"_epoch:")
 	return strings.Fields(rest)[0]
+}
+
+// nodes returns the node's list of the cluster's nodes.
+func (s *Server) nodes() string {
+	s.tb.Helper()
+	return fmt.Sprint(s.Do("CLUSTER", "NODES"))
 }
 
 func (s *Server) nodeID() string {
